@@ -223,7 +223,7 @@ impl HotCopies {
         *entry = Entry { tag: tag(hash), score: entry.score.max(SCORE_WANTED), has_copy: true };
     }
 
-    /// Frees the copies that are no longer read, and has the others report their reads. Call every 100 ms.
+    /// Frees the copies that are no longer read, and has the others report their reads. Call with each sweep.
     pub fn sweep(&mut self) {
         if self.held_bytes == 0 {
             return;

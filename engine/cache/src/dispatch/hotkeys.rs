@@ -104,7 +104,7 @@ pub(super) fn count_borrowed_uses(cache: &mut Cache) {
     }
 }
 
-/// Advances the time windows; called ten times a second.
+/// Advances the time windows; called with each sweep.
 pub(super) fn tick(cache: &mut Cache) {
     cache.hot.detection.roll(cache.now);
     stop_if_overdue(cache);

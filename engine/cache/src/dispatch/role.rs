@@ -124,7 +124,7 @@ impl Cache {
     }
 }
 
-/// Picks up changes of the shared replication state; called ten times a second.
+/// Picks up changes of the shared replication state; called with each sweep.
 pub(super) fn sample(cache: &mut Cache) {
     if cache.primary_role.has_stock_replica() {
         cache.shards.journal_for_stock_replicas();

@@ -143,7 +143,7 @@ struct Shared {
     shutdown: ShutdownGate,
 }
 
-/// A handle to the snapshot state, shared by all cores. It is read ten times a second, and for each slice of a
+/// A handle to the snapshot state, shared by all cores. It is read with each sweep, and for each slice of a
 /// snapshot.
 #[derive(Clone, Debug)]
 pub struct SaveState(Arc<Shared>);
@@ -425,7 +425,7 @@ impl SaveState {
         self.0.is_last.store(true, Ordering::Release);
     }
 
-    /// Publishes a core's change counter for the save points; called ten times a second.
+    /// Publishes a core's change counter for the save points; called with each sweep.
     pub(crate) fn sample_changes(&self, shards: &Shards) {
         self.0.changes[shards.core().index()].store(shards.changes(), Ordering::Relaxed);
     }

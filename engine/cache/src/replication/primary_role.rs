@@ -258,7 +258,7 @@ struct Shared {
     watcher: OnceLock<Waker>,
 }
 
-/// A handle to the primary role's state, shared by all cores. It is read by server commands and ten times a second.
+/// A handle to the primary role's state, shared by all cores. It is read by server commands and with each sweep.
 #[derive(Clone, Debug, Default)]
 pub struct PrimaryRole(Arc<Shared>);
 

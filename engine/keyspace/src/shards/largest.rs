@@ -47,7 +47,7 @@ impl Shards {
         }
     }
 
-    /// Advances the periods that idle times are counted in. Call it ten times per second, with a growing `round`.
+    /// Advances the periods that idle times are counted in. Call it with each sweep, and a growing `round`.
     pub fn advance_idle_times(&mut self, round: usize, now_ms: u64) {
         self.shards.iter_mut().for_each(|shard| shard.store.advance_period(now_ms));
         if let Some(at) = round.checked_rem(self.shards.len()) {

@@ -64,7 +64,7 @@ pub struct Coalescer {
 }
 
 impl Coalescer {
-    /// Decides for the next interval, from the change since the previous sample. Call every 100 ms.
+    /// Decides for the next interval, from the change since the previous sample. Call with each sweep.
     pub fn decide(&mut self, sample: Sample) {
         let before = std::mem::replace(&mut self.before, sample);
         let time_us = (sample.now_us - before.now_us).max(1);

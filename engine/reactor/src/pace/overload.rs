@@ -50,7 +50,7 @@ impl Overload {
         }
     }
 
-    /// Ends an interval. Call every 100 ms.
+    /// Ends an interval. Call with each sweep.
     pub fn end_interval(&mut self, now_us: u64) {
         let is_overloaded = !std::mem::take(&mut self.has_caught_up);
         self.since_us = is_overloaded.then(|| self.since_us.unwrap_or(now_us));

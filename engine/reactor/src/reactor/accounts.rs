@@ -156,7 +156,7 @@ impl Core {
             || DRAINED.iter().any(is_filling);
     }
 
-    /// Reports a noticeable wait of writes for the log. Call every 100 ms.
+    /// Reports a noticeable wait of writes for the log. Call with each sweep.
     pub(super) fn report_held_commands(&mut self) {
         if let Some((account, LOGGED_WAIT_US..)) = self.pressure.recently_held.take() {
             self.cache.incidents().note(Incident::WritesWait, || account.name().to_owned());

@@ -609,7 +609,7 @@ impl Core {
         self.cache.session_mut(client).buffers = stats;
     }
 
-    /// Copies all of the reactor's stats to the cache, for INFO. Call every 100 ms.
+    /// Copies all of the reactor's stats to the cache, for INFO. Call with each sweep.
     pub fn publish(&mut self, ring: RingUsage) {
         self.cache.server_info_mut().tick = self.ticks.facts(ring, self.counters.buffer_shortages);
         self.publish_counters();

@@ -129,12 +129,14 @@ fn needs_sweeps(core: &Core) -> bool {
     let buffer_bytes = core.buffers.charged_bytes + core.buffers.referenced_bytes + core.buffers.promised_bytes;
     core.doorbell.is_none()
         || core.cache.needs_sweeps()
+        // Sweeps write the buffers of SSD tiers, which bounds what a crash loses.
+        || core.cache.has_tiers()
         || core.connections.len() > QUIET_CONNECTIONS_MAX
         || buffer_bytes > QUIET_BUFFER_BYTES_MAX
         || core.overload.is_overloaded()
         || core.pressure.needs_polling
         || core.has_snapshot_work()
         || core.loans.is_borrowing()
-        || !(core.disk.is_idle() && core.lingering.is_empty() && core.reserve.is_empty())
+        || !(core.lingering.is_empty() && core.reserve.is_empty())
         || core.stopping
 }

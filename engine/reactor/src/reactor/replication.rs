@@ -130,7 +130,7 @@ impl Replication {
         sink.wait();
     }
 
-    /// Requests a loan for `begin_full_sync` if a replica needs one. The first core calls this every 100 ms.
+    /// Requests a loan for `begin_full_sync` if a replica needs one. The first core calls this with each sweep.
     pub fn request_full_sync_if_due(&self, cache: &Cache, loans: &mut Loans) {
         let is_free = cache.saves.may_start() && !cache.saves.is_loading();
         if self.sink.is_some()

@@ -68,7 +68,7 @@ impl LateTicks {
         }
     }
 
-    /// Takes readings, and records what was late since the last. Call it with `reads_all` every 100 ms.
+    /// Takes readings, and records what was late since the last. Call it with `reads_all` with each sweep.
     #[cold]
     pub(super) fn explain(&mut self, core: &mut Core, reads_all: bool) {
         let Activity { busy_us, late_us, lent_us, paused_us, has_overslept, awaited_us, .. } =

@@ -70,7 +70,7 @@ impl Node {
             start::listen(environment, &loaded.settings, cpus.len(), loaded.given.contains(&"memcached-port"))?;
         let tls_listeners = start::listen_with_tls(environment, &loaded.settings, cpus.len())?;
         let pages_listener = http::listen(&loaded.settings)?;
-        // Arc: shared by all threads. A core reads it once every 100 ms, never per request.
+        // Arc: shared by all threads. A core reads it with each sweep, never per request.
         let stats = Arc::new(HostStats::new(cpus.len()));
         let _priority_thread = realtime::start(loaded.settings.realtime_priority, &stats)?;
         let (hand_over, prefault) = mpsc::channel();

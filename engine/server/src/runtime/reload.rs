@@ -172,6 +172,7 @@ impl Reloader {
                 followed.has_changed |= has_ca_expired && followed.source.name == TLS;
                 if is_signal && followed.source.name == ORIGINS {
                     self.reload_config_file();
+                    environment.notify();
                 } else {
                     self.follow(followed, &settings, is_signal);
                 }

@@ -96,7 +96,7 @@ impl Cache {
     }
 }
 
-/// Follows reloads, starts warming, and reports lag. Called every 100 ms.
+/// Follows reloads, starts warming, and reports lag. Called with each sweep.
 pub(crate) fn sample(cache: &mut Cache) {
     follow_reload(cache);
     if cache.flights.has_origins {

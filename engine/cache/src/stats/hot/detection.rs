@@ -147,7 +147,7 @@ impl Detection {
         self.frequencies.counter(id(hash, keyspace), self.sample_ratio)
     }
 
-    /// Ends the window if it has elapsed. Call it before counting keys, and ten times per second.
+    /// Ends the window if it has elapsed. Call it before counting keys, and with each sweep.
     #[inline]
     pub fn roll(&mut self, now: Now) {
         if now.mono_us >= self.window_ends_us {

@@ -20,7 +20,7 @@ const HELD_US_MAX: u64 = 30_000_000;
 /// Unread replies from this size on are a cause if the account overflows.
 const LARGE_BYTES: usize = 256 * 1024;
 
-/// Call every 100 ms.
+/// Call with each sweep.
 pub(in crate::reactor) fn close_stalled<R: Ring>(core: &mut Core, ring: &mut R) {
     if core.is_output_full() {
         overdraft::offer(core);

@@ -89,7 +89,7 @@ pub fn on_received<R: Ring>(
     }
 }
 
-/// Frees empty buffers, and closes the links whose node has timed out or has left the cluster. Call every 100 ms.
+/// Frees empty buffers, and closes the links whose node has timed out or has left the cluster. Call with each sweep.
 pub fn maintain_links<R: Ring>(core: &mut Core, ring: &mut R) {
     core.peers.shrink();
     for (token, error) in core.peers.dead_links(&core.cache, core.now.mono_us) {

@@ -41,7 +41,7 @@ pub struct Rebalancer {
 }
 
 impl Rebalancer {
-    /// Asks all cores for their access counts if a decision is due. The first core calls this every 100 ms.
+    /// Asks all cores for their access counts if a decision is due. The first core calls this with each sweep.
     pub fn poll(&mut self, cache: &mut Cache, mesh: &mut Mesh, now_us: u64) {
         if mesh.is_single_core() || !self.is_due(now_us) || !cache.is_rebalancing() {
             return;

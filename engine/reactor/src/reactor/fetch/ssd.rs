@@ -52,7 +52,7 @@ pub fn on_read(core: &mut Core, token: Token, mut into: BytesMut, result: Result
     }
 }
 
-/// Times out hung reads, reports overload and flushes the write buffers. Call every 100 ms.
+/// Times out hung reads, reports overload and flushes the write buffers. Call with each sweep.
 pub fn maintain(core: &mut Core) {
     if !core.cache.has_tiers() {
         return;
