@@ -20,7 +20,7 @@ use std::sync::Arc;
 use cache::{Attachment, Cache, CoreId, CoreSet, CoreTask, Prepared, Shards};
 use mesh::{Claims, MeshFacts, Received, TicketCell};
 use protocol::Arg;
-use uring::{Op, Ring, RingHandle, Token};
+use uring::{Ring, RingHandle, Token};
 
 use crate::connection::replies::{Encoded, ReplyTarget};
 use crate::pace::cost::MeanCost;
@@ -34,6 +34,7 @@ use crate::reactor::cores::part::{Ends, MeshPort, Part};
 use crate::reactor::cores::pool::Pool;
 use crate::reactor::cores::repeats::{Read, RecentReads};
 use crate::reactor::cores::reply_order::ReplyOrders;
+use crate::reactor::cores::waker::Waker;
 
 /// The token of a task whose answer is discarded. No connection has it.
 const DISCARD: Token = Token { slot: u32::MAX - 1, generation: 0 };
@@ -138,22 +139,6 @@ pub struct Mesh {
     pub(super) loan_table: LoanTable,
 }
 
-/// Wakes other cores through this core's ring.
-struct Waker {
-    /// The ring of each core.
-    handles: Vec<RingHandle>,
-    count: u64,
-    /// A wake-up has been queued since the last `Mesh::publish`.
-    has_queued: bool,
-}
-
-impl Waker {
-    fn wake<R: Ring>(&mut self, ring: &mut R, core: mesh::CoreId) {
-        (self.count, self.has_queued) = (self.count + 1, true);
-        ring.push(Token { slot: 0, generation: 0 }, Op::Wake { target: self.handles[usize::from(core.0)] });
-    }
-}
-
 impl Mesh {
     /// Creates the mesh of a single-core server.
     pub fn single_core() -> Mesh {
@@ -200,7 +185,7 @@ impl Mesh {
             envelope_commands_max: COMMANDS_MAX,
             commands_per_slice: COMMANDS_MAX,
             cost: MeanCost::default(),
-            waker: Waker { handles, count: 0, has_queued: false },
+            waker: Waker::new(handles),
             loads,
             share: Share::default(),
             loan_table,

@@ -21,3 +21,4 @@ mod reply_order;
 pub(super) mod rounds;
 pub(super) mod serve;
 pub(super) mod stand_in;
+mod waker;

@@ -167,7 +167,7 @@ impl Saver {
         self.sink.as_ref().map_or(0, |sink| sink.held_bytes())
     }
 
-    /// Frees buffers that came back after a snapshot ended, and retries a postponed final snapshot. Call with each sweep.
+    /// Frees buffers that came back after a snapshot, and retries a postponed final snapshot. Call with each sweep.
     pub fn maintain(&mut self, cache: &Cache, loans: &mut Loans) {
         if cache.shards.snapshot().is_none()
             && let Some(sink) = &mut self.sink
