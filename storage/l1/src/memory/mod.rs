@@ -468,7 +468,7 @@ impl Memory {
             main_bytes: self.balance(Scope::All).main_bytes,
             charged_bytes: self.account.charged(),
             limit_bytes: self.even_limit(),
-            effective_limit_bytes: self.wanted_ceiling() + self.account.other_bytes,
+            effective_limit_bytes: self.ceiling_for(self.current_quota_bytes()) + self.account.other_bytes,
             threshold_bytes: self.threshold(),
             segment_bytes: self.segment_bytes() as u64,
             segments_used: self.pool.used(),
@@ -515,8 +515,13 @@ impl Memory {
 
     /// The target for `ceiling_bytes`: the quota minus the bytes charged from outside the stores.
     fn wanted_ceiling(&self) -> u64 {
+        self.ceiling_for(self.quota.bytes)
+    }
+
+    #[inline]
+    fn ceiling_for(&self, quota_bytes: u64) -> u64 {
         let outside_bytes = self.account.other_bytes - self.tolerated_orphan_bytes();
-        self.quota.bytes.min(self.granted_bytes).saturating_sub(outside_bytes)
+        quota_bytes.min(self.granted_bytes).saturating_sub(outside_bytes)
     }
 
     /// The bytes of orphans (removed values that are still referenced) that may exceed the quota. Most are

@@ -335,6 +335,11 @@ impl Memory {
         }
     }
 
+    /// The quota without what other cores have taken since the last refresh, which is a second ago on a quiet core.
+    pub(super) fn current_quota_bytes(&self) -> u64 {
+        if self.is_quota_stale() { self.quota_of(self.quota.core) } else { self.quota.bytes }
+    }
+
     fn quota_of(&self, core: usize) -> u64 {
         self.quota.budget.bytes_of(self.quota.budget.share(core), self.usable_bytes())
     }
