@@ -94,17 +94,19 @@ class NearCache(Core[redis.Redis | redis.RedisCluster]):
         return decorate
 
     def close(self) -> None:
-        """Closes the cache's own connections. A later read opens them again."""
+        """Finishes releasing leases, and closes the cache's own connections. A later read opens them again."""
         run_blocking(self._close())
 
 
 class AsyncNearCache(Core[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
     """`NearCache` for asyncio, with the same options. It belongs to the event loop that first uses it.
 
-    Any call can be cancelled. That releases its lease, and affects neither other calls nor the local values.
+    Any call can be cancelled. That releases its lease, and affects neither other calls nor the local values. Only
+    if the server then stays silent is the connection replaced, which drops the values that were read on it.
     """
 
     _runtime_type = Asyncio
+    _runtime: Asyncio
     _library: ClassVar[Any] = redis.asyncio
 
     async def get(self, key: str | bytes) -> bytes | None:
@@ -161,4 +163,8 @@ class AsyncNearCache(Core[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
     async def aclose(self) -> None:
         """Finishes releasing leases, and closes the cache's own connections. Any event loop can then use it again."""
         await self._close()
-        self._reset()
+        # The links are kept, so that a call that is still being cancelled cannot leave a new one open.
+        if all(link.is_idle for link in self._links.values()):
+            self._runtime.forget_loop()
+            self._store.clear()
+            self._skipped_until.clear()

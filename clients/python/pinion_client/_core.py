@@ -6,7 +6,7 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar
 
 import redis
@@ -14,8 +14,8 @@ import redis.asyncio
 from redis import exceptions
 from redis.client import NEVER_DECODE
 
-from ._link import CANCELLED, Command, Link, Request, UnsupportedServerError
-from ._runtime import Runtime
+from ._link import Command, Link, Request, UnsupportedServerError
+from ._runtime import Runtime, Threads
 from ._store import Entry, Store, now
 
 Client = TypeVar("Client")
@@ -144,14 +144,18 @@ class Core(Generic[Client]):
             self.refresh()
 
     async def _close(self) -> None:
-        for link in list(self._links.values()):
-            await link.close()
+        links = list(self._links.values())
+        for link in links:
+            link.close_soon()
+        for link in links:
+            await link.wait_until_closed()
 
     async def _get_or_load(self, key: str | bytes, ttl: float, loader: Callable[[], object]) -> bytes:
         key, ttl_ms = to_bytes(key), millis(ttl)
         if (entry := self._hit(key)) and entry.value is not None:
             return entry.value
         lease = Request(key, ("VGET", key, "LEASE", millis(self._lease), "NOWAIT"), self._written_at, self._lease)
+        can_wait = True
         try:
             value = await self._await_turn(lease)
             if value is not None and lease.token is None:
@@ -164,10 +168,16 @@ class Core(Generic[Client]):
             if lease.token is not None:
                 await self._fill(lease, ("VSET", key, value, "LEASE", lease.token, "PX", ttl_ms, *version, *tags))
             return value
+        except GeneratorExit:
+            # A coroutine that is being closed must not suspend.
+            can_wait = isinstance(self._runtime, Threads)
+            raise
         finally:
-            if (lease.token is not None or lease.is_in_doubt or lease.reply is CANCELLED) and (link := self._link(key)):
-                link.abandon(lease)
-                await link.release_abandoned()
+            # In this order, because another thread may be turning the doubt into a token.
+            if (lease.is_in_doubt or lease.token is not None) and (link := self._link(key)):
+                link.release_soon(lease)
+                if can_wait:
+                    await link.wait_for_releases()
 
     async def _await_turn(self, lease: Request) -> bytes | None:
         """Waits for a value or a token. Without either, the caller loads the key and does not store it."""
@@ -247,13 +257,14 @@ class Core(Generic[Client]):
             await link.send(own)
             # The server may have closed an idle connection.
             if failed := [request for request in own if isinstance(request.reply, redis.ConnectionError)]:
-                _abandon_attempts(link, failed)
+                for request in failed:
+                    link.abandon_attempt(request)
                 await link.send(failed)
             for request in own:
                 if isinstance(request.reply, Exception):
                     if not self._is_cluster or isinstance(request.reply, FINAL_ERRORS):
                         raise request.reply
-                    _abandon_attempts(link, [request])
+                    link.abandon_attempt(request)
                     await self._redirect(request)
 
     async def _redirect(self, request: Request) -> None:
@@ -291,13 +302,6 @@ def millis(seconds: float) -> int:
 def tag_list(tags: Iterable[str]) -> list[str]:
     """A single string is one tag, not one per character."""
     return [tags] if isinstance(tags, str) else list(tags)
-
-
-def _abandon_attempts(link: Link, requests: list[Request]) -> None:
-    """Keeps a repeated request from waiting for the lease of its first attempt."""
-    for request in requests:
-        if request.is_in_doubt:
-            link.abandon(replace(request))
 
 
 def _is_outage(error: BaseException) -> bool:

@@ -5,10 +5,11 @@ completes them without an event loop.
 """
 
 import asyncio
-import threading
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar, cast
+
+from ._driver import Condition, Round, TaskDriver, ThreadDriver, Watchdog
 
 T = TypeVar("T")
 
@@ -16,19 +17,12 @@ T = TypeVar("T")
 class Threads:
     """The runtime of `NearCache`."""
 
-    def lock(self) -> "threading.Lock":
-        return threading.Lock()
-
-    async def run_locked(self, lock: Any, work: Callable[[], Coroutine[Any, Any, None]], wait_s: float | None) -> None:
-        with lock:
-            await work()
+    def driver(self, new_round: Callable[[], Round], watchdog: Watchdog, has_work: Condition) -> ThreadDriver:
+        return ThreadDriver(new_round, watchdog)
 
     async def result(self, returned: Any) -> Any:
         """The result of a call of redis-py or of a loader."""
         return returned
-
-    def callback(self, function: Callable[[Any], None]) -> Callable[[Any], object]:
-        return function
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -39,40 +33,24 @@ class Asyncio:
 
     def __init__(self) -> None:
         self._loop: asyncio.AbstractEventLoop | None = None
-        # The event loop has only weak references to its tasks.
-        self._tasks: set[asyncio.Task[None]] = set()
 
-    def lock(self) -> asyncio.Lock:
-        return asyncio.Lock()
-
-    async def run_locked(self, lock: Any, work: Callable[[], Coroutine[Any, Any, None]], wait_s: float | None) -> None:
-        """The work continues if the caller is cancelled or has waited for `wait_s`, since others depend on it."""
-        self._loop = self._loop or asyncio.get_running_loop()
-        if self._loop is not asyncio.get_running_loop():
-            raise RuntimeError("this AsyncNearCache belongs to another event loop; create one for each loop")
-
-        async def run() -> None:
-            async with lock:
-                await work()
-
-        task = asyncio.create_task(run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        await asyncio.wait([task], timeout=wait_s)
-        if task.done():
-            task.result()
+    def driver(self, new_round: Callable[[], Round], watchdog: Watchdog, has_work: Condition) -> TaskDriver:
+        return TaskDriver(new_round, watchdog, has_work, self._own_loop)
 
     async def result(self, returned: Any) -> Any:
         return await returned
 
-    def callback(self, function: Callable[[Any], None]) -> Callable[[Any], object]:
-        async def call(argument: Any) -> None:
-            function(argument)
-
-        return call
-
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+    def forget_loop(self) -> None:
+        self._loop = None
+
+    def _own_loop(self) -> asyncio.AbstractEventLoop:
+        self._loop = self._loop or asyncio.get_running_loop()
+        if self._loop is not asyncio.get_running_loop():
+            raise RuntimeError("this AsyncNearCache belongs to another event loop; create one for each loop")
+        return self._loop
 
 
 Runtime = Threads | Asyncio

@@ -80,12 +80,19 @@ class Store:
         with self._lock:
             self._remove(key)
 
+    def clear(self) -> None:
+        with self._lock:
+            while self.entries:
+                self._remove(next(iter(self.entries)))
+
     def _remove(self, key: bytes) -> None:
         entry = self.entries.get(key)
         if entry is not None:
             entry.expires_at = -math.inf
+            # A call between the next two changes would let a signal handler's exception separate them.
+            size = _size(key, entry)
             del self.entries[key]
-            self.used_bytes -= _size(key, entry)
+            self.used_bytes -= size
 
 
 def _size(key: bytes, entry: Entry) -> int:

@@ -76,38 +76,47 @@ class Server:
 class Gate:
     """A TCP proxy that forwards replies only while `is_open` is set. `holds` is set once one has to wait.
 
-    With `must_cut`, the next reply is lost with its connection.
+    With `must_cut`, the next reply is lost with its connection. `accepted` counts the connections, and `clients` has
+    those that the client has not closed.
     """
 
     def __init__(self, test, target):
         self.is_open, self.holds, self.must_cut = threading.Event(), threading.Event(), False
         self.is_open.set()
+        self.accepted, self.clients, self.forgotten = 0, set(), set()
         listener = socket.create_server(("127.0.0.1", 0))
         test.addCleanup(listener.close)
         self.port = listener.getsockname()[1]
         threading.Thread(target=self.accept, args=(listener, target), daemon=True).start()
 
+    def forget(self):
+        """The open connections get no more replies, while new ones work."""
+        self.forgotten |= self.clients
+
     def accept(self, listener, target):
         while True:
             near, far = listener.accept()[0], socket.create_connection(("127.0.0.1", target))
-            threading.Thread(target=self.copy, args=(near, far, lambda _: None), daemon=True).start()
+            self.accepted += 1
+            self.clients.add(near)
+            threading.Thread(target=self.copy, args=(near, far, lambda _: True), daemon=True).start()
             threading.Thread(target=self.copy, args=(far, near, self.admit), daemon=True).start()
 
     def admit(self, near):
         if self.must_cut:
             self.must_cut = False
             near.shutdown(socket.SHUT_RDWR)
-        if not self.is_open.is_set():
+        if not self.is_open.is_set() or near in self.forgotten:
             self.holds.set()
         self.is_open.wait()
+        return near not in self.forgotten
 
-    @staticmethod
-    def copy(source, target, wait):
+    def copy(self, source, target, admit):
         with source:
             try:
                 while data := source.recv(65536):
-                    wait(target)
-                    target.sendall(data)
+                    if admit(target):
+                        target.sendall(data)
                 target.shutdown(socket.SHUT_WR)
             except OSError:
                 pass
+        self.clients.discard(source)
