@@ -62,7 +62,7 @@ accounts! {
     RemovedValues "removed_values" Some(32);
     /// Requests that wait for another core, the SSD or an origin, and the objects on their way from it.
     Pending "pending" Some(16);
-    /// Subscriptions and blocked commands.
+    /// Subscriptions, blocked commands, and the names and tracking prefixes of clients.
     Subscriptions "subscriptions" Some(10);
     /// The keys that tracking clients have read.
     Tracking "tracking" Some(16);

@@ -12,9 +12,14 @@ use crate::spec::Command;
 /// The start of the errors for a reply above its limit.
 pub(crate) const REPLY_EXCEEDS: &str = "ERR reply exceeds";
 
-/// The text of an error reply, starting with the error code.
+/// Why a handler has not written its reply.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct CommandError(pub Cow<'static, str>);
+pub(crate) enum CommandError {
+    /// The text of an error reply, starting with the error code.
+    Reply(Cow<'static, str>),
+    /// Its result is computed in steps, and it runs again afterwards.
+    InSteps,
+}
 
 impl CommandError {
     pub const LOADING: CommandError = CommandError::text("LOADING Pinion is loading the dataset in memory");
@@ -46,9 +51,17 @@ impl CommandError {
     pub const UNBLOCKED: CommandError = CommandError::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
     pub const NO_ROOM: CommandError = CommandError::text(OUT_OF_MEMORY);
 
+    /// The text of the error reply.
+    pub fn as_str(&self) -> &str {
+        match self {
+            CommandError::Reply(text) => text,
+            CommandError::InSteps => unreachable!("a handler that runs again does not reply"),
+        }
+    }
+
     /// True if a command has stopped at the limit of its reply.
     pub(crate) fn is_about_reply_size(&self) -> bool {
-        self.0.starts_with(REPLY_EXCEEDS)
+        matches!(self, CommandError::Reply(text) if text.starts_with(REPLY_EXCEEDS))
     }
 
     /// The error for a value that is longer than `bytes_max`, which is an eighth of `maxmemory`.
@@ -61,7 +74,7 @@ impl CommandError {
 
     /// An error with a static text.
     pub const fn text(text: &'static str) -> CommandError {
-        CommandError(Cow::Borrowed(text))
+        CommandError::Reply(Cow::Borrowed(text))
     }
 
     /// The error for a wrong number of arguments.
@@ -73,7 +86,7 @@ impl CommandError {
     /// An error with a formatted text.
     #[cold]
     pub fn new(text: String) -> CommandError {
-        CommandError(Cow::Owned(text))
+        CommandError::Reply(Cow::Owned(text))
     }
 
     /// The error for other clients while a slow function or script is running.

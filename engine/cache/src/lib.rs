@@ -7,7 +7,7 @@
 //! commands, memcache     the commands of the two protocols
 //! dispatch               `Cache` and its `Dataset`: admission, routing, execution, jobs, and what spans subsystems
 //! cluster, origins, persistence, pubsub, replication, scripting, ssd     subsystems, which do not know `Cache`
-//! acl, session, stats, spec, config, error, modes, text, time            the foundation
+//! acl, session, stats, spec, config, error, modes, text, time, wait      the foundation
 //! ```
 //!
 //! A module imports only from its own layer and those below it.
@@ -40,6 +40,7 @@ mod ssd;
 mod stats;
 mod text;
 mod time;
+mod wait;
 
 #[cfg(test)]
 mod access_tests;
@@ -57,19 +58,18 @@ pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
-    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Dataset, Effect, FanOut, HeldCommands, Job,
-    JobState, LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, RemoteReply,
-    ReplyMerge, Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
+    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Dataset, Effect, FanOut, Job, JobState,
+    LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, Queue, RemoteReply, ReplyMerge,
+    Reroute, Round, RoundBuilder, RoundEntry, ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
     CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Edit, EditOp,
-    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, LoadedKeys,
-    MoveError, Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing, SLOT_COUNT, Score,
-    SerialPosition, ShardStats, Shards, SlotMap, SpillCursor, SsdPart, Stream, StreamEdit, StreamId, TierReport, Type,
-    WRAPPED_PREFIX, initial_owner, slot,
+    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, INDEX_BYTES_PER_ITEM, LargeKey,
+    Lifetime, LoadedKeys, MoveError, Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing,
+    SLOT_COUNT, Score, SerialPosition, ShardStats, Shards, SlotMap, SpillCursor, SsdPart, Stream, StreamEdit, StreamId,
+    TierReport, Type, WRAPPED_PREFIX, compression, initial_owner, rdb, sample, slot, successors,
 };
-pub use keyspace::{INDEX_BYTES_PER_ITEM, compression, rdb, sample, successors};
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
 pub use origins::{
@@ -99,3 +99,4 @@ pub use stats::{
 };
 pub use text::classes::EventClasses;
 pub use time::Now;
+pub use wait::{Holder, Wait, WaitReason, WaitReasons, Waits};

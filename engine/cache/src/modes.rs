@@ -9,6 +9,7 @@ macro_rules! mode_bits {
         const _: () = assert!(ALL.count_ones() as usize == [$($name),+].len(), "two modes share a bit");
     };
 }
+
 pub(crate) use mode_bits;
 
 /// A set of bits from `cache_mode` or `read_mode`.
@@ -50,34 +51,29 @@ pub(crate) mod read_mode {
 /// Flags that send the commands of all clients to the slow path.
 pub(crate) mod cache_mode {
     super::mode_bits! {
-        /// A pause is active.
-        PAUSED = 16;
-        /// A client runs MONITOR.
-        MONITORED = 17;
-        /// HOTKEYS START is active: commands are timed and counted.
-        HOTKEYS = 18;
-        /// A slow script holds the shards.
-        BUSY = 19;
-        /// The dataset is being loaded.
-        LOADING = 20;
-        /// This server is a replica.
-        REPLICA = 21;
-        /// Writes are refused: there are too few replicas, or persistence is failing.
-        WRITES_REFUSED = 22;
-        /// This server was just promoted, and its former primary's connection is still open.
-        DETACHING = 23;
-        /// The link to the primary is down, and `replica-serve-stale-data` is off.
-        STALE = 24;
-        /// This server is a cluster node.
-        CLUSTERED = 25;
-        /// Requests for some slots are held until their owner is decided.
-        HOLDS_SLOTS = 26;
-        /// The client being served has waited too long on an overloaded core, so expensive commands are rejected.
-        SHEDDING = 27;
-        /// Some commands are held, because an account that they fill is full.
-        WAITS_FOR_MEMORY = 28;
-        /// Writes to some keys are held, while a command that reads them runs in steps.
-        HOLDS_KEYS = 29;
+    /// Some requests are held; `Waits::held` has the reasons.
+    HOLDS = 16;
+    /// A client runs MONITOR.
+    MONITORED = 17;
+    /// HOTKEYS START is active: commands are timed and counted.
+    HOTKEYS = 18;
+    /// A slow script holds the shards.
+    BUSY = 19;
+    /// The dataset is being loaded.
+    LOADING = 20;
+    /// This server is a replica.
+    REPLICA = 21;
+    /// Writes are refused: there are too few replicas, or persistence is failing.
+    WRITES_REFUSED = 22;
+    /// This server was just promoted, and its former primary's connection is still open.
+    DETACHING = 23;
+    /// The link to the primary is down, and `replica-serve-stale-data` is off.
+    STALE = 24;
+    /// This server is a cluster node.
+    CLUSTERED = 25;
+
+    /// The client being served has waited too long on an overloaded core, so expensive commands are rejected.
+    SHEDDING = 26;
     }
 
     /// The modes that a core has to end by itself, or that concern the requests of other cores too.

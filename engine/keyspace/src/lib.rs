@@ -32,6 +32,7 @@ pub mod rdb;
 mod route;
 pub mod sample;
 mod shards;
+mod sparse;
 mod stepper;
 pub mod successors;
 mod values;
@@ -51,6 +52,7 @@ pub use shards::{
     ShardStats, Shards, SpillCursor, SsdOptions, SsdPart, SsdScan, SsdScanState, TierReport, UnsentSsdItems,
     initial_owner,
 };
+pub use sparse::shrink_if_sparse;
 pub use stepper::{BYTES_PER_WORK, LOOKUP_WORK, STEP_BYTES, Stepper};
 pub use values::{
     Builder, Built, Consumer, Delivery, ENTRY_EDIT_WORK, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,

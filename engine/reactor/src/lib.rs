@@ -19,7 +19,7 @@ mod serve;
 pub use crate::pace::clock::{Clock, HostClock};
 pub use crate::pace::pulse::{Pulse, Pulses};
 pub use crate::reactor::core::{Core, ShutdownRequest};
-pub use crate::reactor::cores::loads::Loads;
+pub use crate::reactor::cores::loads::{Loads, MemoryLoad, Share};
 pub use crate::reactor::cores::loan_table::LoanTable;
 pub use crate::reactor::cores::mesh::Mesh;
 pub use crate::reactor::cores::part::MeshPort;
@@ -29,28 +29,24 @@ pub use crate::serve::glommio::GlommioLoop;
 pub use crate::serve::{EventLoop, Host, HostRing, LateTicks, Maintenance, Pacing, ShutdownState, Signals};
 
 // Limits on clients and on the SSD.
-pub use crate::connection::BYTES_PER_TICK_MAX;
+pub use crate::connection::{BYTES_PER_TICK_MAX, COMMANDS_PER_TICK_MAX, Connection, State};
 pub use crate::pace::read_queue::{BURST_US, QueueLimit};
 pub use crate::reactor::clients::limits::{BUDGET_NS, ConnectionLimits, SubscriberLimits};
 pub use crate::reactor::clients::reserve::RESERVE;
 pub use crate::reactor::fetch::disk::{Disk, DiskLimits, ssd_file_name};
 
 // What other threads send to a core.
-pub use crate::reactor::clients::tls::TlsClient;
-pub use crate::reactor::cluster::connect::PeerSocket;
+pub use crate::reactor::clients::tls::{TlsClient, Upgrade, UpgradeSink};
+pub use crate::reactor::cluster::connect::{Connect, ConnectRequest, PeerProtocol, PeerSocket, Proposal};
 pub use crate::reactor::doorbell::Doorbell;
 pub use crate::reactor::message::{CoreMessage, WakingSender};
-pub use crate::reactor::replication::{AofReload, SlotOwners};
+pub use crate::reactor::replication::{AofFiles, AofReload, PARTED, ReplicationEvent, ReplicationSink, SlotOwners};
 pub use crate::reactor::snapshot::load::{LoadReport, Loaded, SnapshotInput};
 
 // What a core hands to other threads.
-pub use crate::reactor::clients::tls::{Upgrade, UpgradeSink};
-pub use crate::reactor::cluster::connect::{Connect, ConnectRequest, PeerProtocol, Proposal};
 pub use crate::reactor::cores::batches::Floor;
-pub use crate::reactor::replication::{AofFiles, PARTED, ReplicationEvent, ReplicationSink};
-pub use crate::reactor::snapshot::save::SnapshotSink;
+pub use crate::reactor::snapshot::save::{BACKLOG_BYTES, SnapshotSink};
 
 // What the simulator checks.
-pub use crate::connection::{COMMANDS_PER_TICK_MAX, State};
 pub use crate::reactor::clients::timeouts::STALL_US;
-pub use crate::reactor::snapshot::save::BACKLOG_BYTES;
+pub use crate::reactor::clients::waiting::wait_of;

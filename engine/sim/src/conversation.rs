@@ -283,19 +283,20 @@ impl Conversation {
         Ok(replies)
     }
 
-    /// Handles a close by the server. Requests that arrived but got no reply are recorded as possibly executed.
-    pub fn die(&mut self, link: &Link, checker: &mut Checker, seen: &mut Coverage) {
+    /// Handles a close by the server. Unanswered requests in the first `delivered` bytes are recorded as possibly
+    /// executed.
+    pub fn die(&mut self, delivered: u64, checker: &mut Checker, seen: &mut Coverage) {
         self.is_dead = true;
         seen.transactions_cut += u64::from(self.transaction.is_some());
         seen.watchers_gone += u64::from(!self.watched.is_empty());
         seen.monitors_gone += u64::from(self.is_monitor);
         self.owed = 0;
         if let Some(Asked { command, end, .. }) = self.asked.front() {
-            let arrived = if *end <= link.delivered { "" } else { ", which has not arrived" };
+            let arrived = if *end <= delivered { "" } else { ", which has not arrived" };
             trace::line(|| format!("link {} is owed {}{arrived}", self.link.0, shown_command(command)));
         }
-        for Asked { command, end, .. } in std::mem::take(&mut self.asked) {
-            if end > link.delivered || self.final_reply.is_some() {
+        for Asked { command, end, since, .. } in std::mem::take(&mut self.asked) {
+            if end > delivered || self.final_reply.is_some() {
                 return;
             }
             seen.unanswered_commands += 1;
@@ -313,8 +314,9 @@ impl Conversation {
                     }
                 }
                 Command::Discard | Command::Reset => self.transaction = None,
-                Command::Memcache(Ask::NoReply(_)) => {}
+                Command::Memcache(Ask::NoReply(_)) if since.is_some() => {}
                 Command::Memcache(ask) => {
+                    let ask = if let Ask::NoReply(ask) = ask { *ask } else { ask };
                     if let Some(command) = ask.unheard() {
                         checker.unanswered(self.lane, &command);
                     }

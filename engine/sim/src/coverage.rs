@@ -101,6 +101,10 @@ coverage! {
     values_too_large,
     /// Commands that took several ticks.
     long_commands,
+    /// Ticks after which a long reply was due for its next chunk.
+    long_replies,
+    /// Connections that broke while the server had requests left to run.
+    broken_with_requests,
     /// Graceful shutdowns that began while clients were busy.
     busy_drains,
     /// EXECs that ran.

@@ -116,6 +116,7 @@ impl SimNode {
         let mut cache = Cache::new(options).expect("the host has memory");
         cache.join_cluster(clustering.clone());
         let mut core = Core::new(cache, settings.connection_limits(), Mesh::single_core());
+        core.progress.is_fatal = true;
         let ((inbox, messages), (dialer, dials)) = (mpsc::channel(), mpsc::channel());
         core.inbox = Some(messages);
         core.peers.connect = Some(Box::new(FakeDialer(dialer)));

@@ -300,7 +300,7 @@ impl Simulation {
             let mut links = Mesh::new(port, ring_handles(layout.cores), loads.clone(), loan_table.clone());
             (links.envelope_commands_max, links.on_time_change) = (commands_max, Some(change_log.time_recorder()));
             let mut node = Core::new(cache, terms.connection_limits(), links);
-            node.disk = ssds.disk();
+            (node.disk, node.progress.is_fatal) = (ssds.disk(), true);
             copies.equip(&mut node);
             let ring = SimRing::new(number, rng.random(), fault_rates.clone(), time.clone(), ssds.flights());
             SimulatedCore::new(Reactor::new(ring, SimClock(time.clone()), node, listeners()))

@@ -25,6 +25,31 @@ pub struct KeyLists {
     pub slow_commands: Permitted<CommandEntry>,
     /// The most active first.
     pub clients: Permitted<ClientEntry>,
+    /// The longest waits first, and blocking commands last.
+    #[serde(default = "no_entries")]
+    pub waiting_clients: Permitted<WaitEntry>,
+}
+
+fn no_entries<T>() -> Permitted<T> {
+    Permitted::Entries(Vec::new())
+}
+
+/// A connection whose next request waits.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WaitEntry {
+    /// Its client ID.
+    pub id: u64,
+    /// Its address.
+    pub client: String,
+    /// From CLIENT SETNAME.
+    pub client_name: String,
+    /// As `wait` in CLIENT LIST.
+    pub reason: String,
+    /// As `wait-holder` there, or empty.
+    pub holder: String,
+    /// For how long it has waited.
+    pub duration_us: u64,
 }
 
 /// The connections from one host with one name.

@@ -7,6 +7,8 @@ const GROUPED_WITHIN_MS: u64 = 60_000;
 const GROUPED_AMONG: usize = 10;
 /// The longest key, channel or user name that is kept. Clients that have not authenticated choose some of them.
 const NAME_BYTES_MAX: usize = 256;
+/// The same for the description of a client, which contains the names that it has chosen.
+const CLIENT_BYTES_MAX: usize = 4096;
 
 /// One kind of denial, and how often it happened.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +31,7 @@ impl LogEntry {
     /// An entry that `Log::add` completes.
     pub fn new(reason: &'static str, context: &'static str, object: &[u8], user: &[u8], client: String) -> LogEntry {
         let [object, user] = [object, user].map(|name| name[..name.len().min(NAME_BYTES_MAX)].to_vec());
+        let client = client[..client.floor_char_boundary(CLIENT_BYTES_MAX)].to_owned();
         LogEntry { reason, context, object, user, client, ..LogEntry::default() }
     }
 }

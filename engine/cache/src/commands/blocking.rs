@@ -44,7 +44,7 @@ fn block_on_keys(
         reply.null_array();
         return Ok(Outcome::Done);
     }
-    cache.check_blocking_room(call)?;
+    cache.check_blocking_room(call, keys.len())?;
     Ok(blocking::block(cache, call, BlockCondition::any(keys.iter().map(|key| key.bytes()), kind, until_us)))
 }
 

@@ -208,8 +208,13 @@ pub(super) fn reply_sample(
     too_large: fn() -> CommandError,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
+    const EMPTY_BULK_BYTES: usize = b"$0\r\n\r\n".len();
     let (kind, len, wanted) = (elements.kind(), elements.len(now_ms), count.unsigned_abs() as usize);
     let returned = if count >= 0 || len == 0 { wanted.min(len) } else { wanted };
+    // Other replies are no longer than their values, but a negative count can ask for any length.
+    if returned > len && returned > reply.room_bytes() / EMPTY_BULK_BYTES {
+        return Err(too_large());
+    }
     let kept = if count >= 0 { 2 * returned } else { 0 };
     let cost = Cost { work: returned.saturating_mul(PICK_WORK), kept, ..Cost::of(returned) };
     reply_in_steps(reply, &[Source::Elements(elements)], cost, move |sources, out| {

@@ -4,6 +4,7 @@ use protocol::Reply;
 
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::dispatch::{Cache, Call, CommandError, Outcome, proxy, pubsub};
+use crate::pubsub::TopicName;
 use crate::session::SubscriptionKind;
 use crate::spec::{Command, Spec, category, flag};
 
@@ -61,8 +62,11 @@ pub(crate) const SSUBSCRIBE: Spec = Spec {
 };
 
 pub(crate) fn subscribe(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    cache.check_subscription_room()?;
-    Ok(pubsub::subscribe(cache, call.client, call.command, kind_of(call.command), call.args_from(1)))
+    let kind = kind_of(call.command);
+    let names = Vec::from_iter(call.args_from(1).iter().map(|name| TopicName::new(&cache.shards, name.bytes())));
+    let added = names.iter().map(|name| cache.pubsub.table.added_bytes(kind, name, cache.shards.core_count()));
+    cache.check_subscription_room(added.sum())?;
+    Ok(pubsub::subscribe(cache, call.client, call.command, kind, names))
 }
 
 pub(crate) const UNSUBSCRIBE: Spec = Spec {

@@ -15,12 +15,13 @@ use protocol::memcache::binary::{Header, Status};
 use protocol::{Arg, Reply, Request};
 
 use crate::acl::{LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation, equivalent};
-use crate::dispatch::{Cache, Context, Effect, FILE_POLL_US, JobState, Lookup, Outcome, blocking};
+use crate::dispatch::{Cache, Context, Effect, Event, FILE_POLL_US, JobState, Lookup, Outcome, blocking};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
 use crate::spec::Command;
 use crate::spec::memcache::Verb;
 use crate::stats::Incident;
+use crate::wait::{Wait, WaitReason};
 
 impl Cache {
     /// Logs a client in as the user `name` without a password, because its certificate has identified it. Returns
@@ -285,20 +286,16 @@ pub(crate) fn end_change(
     cache.clients.get_mut(client).closes_after_acl_reply.take() == Some(true)
 }
 
-/// Replies once the cluster has confirmed or refused a change of the users.
-pub(super) fn poll_change(
-    cache: &mut Cache,
-    client: ClientIndex,
-    command: Command,
-    change: &UserChange,
-    reply: &mut Reply<'_>,
-) -> JobState {
-    match change.outcome().map(|outcome| end_change(cache, client, command, outcome, reply)) {
-        Some(true) => JobState::Close,
-        Some(false) => JobState::Done,
-        None => {
-            cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-            JobState::Parked
+/// A command that replies once the cluster has confirmed or refused its change of the users.
+#[derive(Debug)]
+pub(crate) struct UserChangeWait(pub Command, pub UserChange);
+
+impl Event for UserChangeWait {
+    fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        match self.1.outcome().map(|outcome| end_change(cache, client, self.0, outcome, reply)) {
+            Some(true) => JobState::Close,
+            Some(false) => JobState::Done,
+            None => JobState::Waits(Wait::new(WaitReason::Node).retry_at(cache.now.mono_us + FILE_POLL_US)),
         }
     }
 }

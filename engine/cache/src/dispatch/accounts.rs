@@ -1,31 +1,19 @@
-//! Fills in a core's accounts, charges them against the memory limit, and holds the commands that fill a full one.
-//!
-//! Invariant: a held command keeps its position among its connection's requests, and runs once its account has room.
+//! Fills in a core's accounts, charges them against the memory limit, and refuses what nothing would drain.
 
-use super::{Cache, Call};
+use super::{Cache, Call, blocking};
 use crate::accounts::{Account, AccountBytes};
 use crate::error::CommandError;
-use crate::modes::cache_mode;
+
 use crate::session::ClientIndex;
-use crate::spec::flag;
+
 use crate::stats::CommandLog;
 
 /// Tombstones, hot key copies and the sets of a snapshot take less than `maxmemory` divided by this.
 const METADATA_DIVISOR: u64 = 8;
 /// A blocking command up to this size is never refused.
 const BLOCKED_EXEMPT_BYTES: usize = 4096;
-
-/// The commands that wait for memory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HeldCommands {
-    /// No command waits.
-    #[default]
-    None,
-    /// PUBLISH, and the scripts that may call it.
-    Publishing,
-    /// Those, and all writes.
-    Writing,
-}
+/// Nor is a name up to this size.
+const NAME_EXEMPT_BYTES: usize = 256;
 
 impl Cache {
     /// Counts this core's accounts, and charges them against the limit. `own` has what the server holds.
@@ -39,7 +27,7 @@ impl Cache {
             (Account::Requests, self.transaction_bytes),
             (Account::Messages, self.pubsub.ledger.count()),
             (Account::Pending, if is_first { self.flights.fetching_bytes() } else { 0 }),
-            (Account::Subscriptions, self.pubsub.held_bytes() + self.blocked.held_bytes),
+            (Account::Subscriptions, self.subscription_bytes()),
             (Account::Tracking, observers.tracking),
             (Account::Snapshot, observers.snapshot + self.shards.rescued_bytes()),
             (Account::Replication, self.primary_role.held_bytes() / core_count),
@@ -114,27 +102,6 @@ impl Cache {
         self.accounts.bounds[Account::Replies].saturating_add(beyond_bytes)
     }
 
-    /// True if writes wait for memory.
-    pub fn holds_writes(&self) -> bool {
-        self.held_commands == HeldCommands::Writing
-    }
-
-    /// Sets the commands that wait for memory, and wakes those that no longer do.
-    pub fn hold_commands(&mut self, held: HeldCommands, holds_large_reads: bool) {
-        self.wakes += u64::from(held < self.held_commands || self.holds_large_reads && !holds_large_reads);
-        (self.held_commands, self.holds_large_reads) = (held, holds_large_reads);
-        self.modes.set(cache_mode::WAITS_FOR_MEMORY, held != HeldCommands::None || holds_large_reads);
-        let is_stream_full = self.holds_writes() && self.primary_role.is_stream_full() && !self.is_replica();
-        if std::mem::replace(&mut self.replication.is_stream_full, is_stream_full) != is_stream_full {
-            self.refresh_pause();
-        }
-    }
-
-    /// The commands that can send a message to a client.
-    pub fn message_senders(&self) -> HeldCommands {
-        if self.shards.observers.notifies_clients() { HeldCommands::Writing } else { HeldCommands::Publishing }
-    }
-
     /// The memory of this core's open transactions and watches, in bytes.
     #[inline]
     pub fn transaction_bytes(&self) -> usize {
@@ -146,36 +113,34 @@ impl Cache {
         self.clients.get(client).transaction_bytes()
     }
 
-    /// True if held commands wait only for memory, or for a command that runs in steps.
-    pub(super) fn is_held_briefly(&self) -> bool {
-        self.modes.any(cache_mode::WAITS_FOR_MEMORY | cache_mode::HOLDS_KEYS) && self.pause.is_none()
-    }
-
-    /// True if a command with these flags has to wait for memory.
-    pub(super) fn waits_for_memory(&self, flags: u64) -> bool {
-        match self.held_commands {
-            HeldCommands::None => false,
-            HeldCommands::Publishing => flags & flag::MAY_REPLICATE != 0,
-            HeldCommands::Writing => flags & (flag::WRITE | flag::MAY_REPLICATE) != 0,
-        }
-    }
-
-    /// Like `check_subscription_room`, for a command that is about to block. A short one always may, so that the
-    /// workers of a queue keep running.
-    pub(crate) fn check_blocking_room(&self, call: &Call<'_>) -> Result<(), CommandError> {
+    /// Like `check_subscription_room`, for a command that is about to block on `key_count` keys. A short one always
+    /// may, so that the workers of a queue keep running.
+    pub(crate) fn check_blocking_room(&self, call: &Call<'_>, key_count: usize) -> Result<(), CommandError> {
         let bytes: usize = call.request.args().iter().map(|arg| size_of_val(arg) + arg.bytes().len()).sum();
-        if bytes <= BLOCKED_EXEMPT_BYTES { Ok(()) } else { self.check_subscription_room() }
+        if bytes <= BLOCKED_EXEMPT_BYTES {
+            return Ok(());
+        }
+        self.check_subscription_room(bytes + blocking::queued_bytes(key_count, bytes))
     }
 
-    /// Fails if no more subscriptions or blocked commands fit. Waiting would not help, since nothing drains them.
-    pub(crate) fn check_subscription_room(&self) -> Result<(), CommandError> {
-        if !self.accounts.is_full(Account::Subscriptions) {
+    /// Like `check_subscription_room`, for a name that a client gives itself. A short one always fits.
+    pub(crate) fn check_name_room(&self, name: &[u8]) -> Result<(), CommandError> {
+        if name.len() <= NAME_EXEMPT_BYTES { Ok(()) } else { self.check_subscription_room(name.len()) }
+    }
+
+    /// Fails unless the account of subscriptions has room for `bytes`. Waiting would not help, since nothing drains it.
+    pub(crate) fn check_subscription_room(&self, bytes: usize) -> Result<(), CommandError> {
+        let bound = self.accounts.bounds[Account::Subscriptions];
+        if self.accounts.others[Account::Subscriptions] + (self.subscription_bytes() + bytes) as u64 <= bound {
             return self.check_room();
         }
-        let bytes = self.accounts.bounds[Account::Subscriptions];
         Err(CommandError::new(format!(
-            "OOM command not allowed when subscriptions and blocked commands exceed {bytes} bytes; raise 'maxmemory'."
+            "OOM command not allowed when subscriptions and blocked commands exceed {bound} bytes; raise 'maxmemory'."
         )))
+    }
+
+    fn subscription_bytes(&self) -> usize {
+        self.pubsub.held_bytes() + self.blocked.held_bytes + self.clients.option_bytes()
     }
 }
 

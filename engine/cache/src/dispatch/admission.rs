@@ -12,12 +12,15 @@ use protocol::{Arg, Reply, Request};
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Context, Lookup, Outcome, access, pause, proxy, round, slots, steps, transaction};
+use crate::dispatch::{
+    Cache, Context, Lookup, Outcome, access, full_accounts, pause, proxy, round, slots, steps, transaction,
+};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::{ClientIndex, mode};
 use crate::spec::memcache::{self, Verb};
 use crate::spec::{Command, flag};
+use crate::wait::{Wait, WaitReason};
 
 /// The memcached reply while a slow script holds the shards.
 pub(super) const MEMCACHE_BUSY: &str = "SERVER_ERROR busy running a script";
@@ -46,7 +49,7 @@ impl Cache {
         let prepared = self.prepare_memcache(Request::new(&args));
         match admit(self, Context::new(client, &prepared, Request::new(&args))) {
             Ok(()) => Ok(true),
-            Err(Denial::Held | Denial::Slot(_)) => Ok(false),
+            Err(Denial::Held(_) | Denial::Slot(_)) => Ok(false),
             Err(denial) => Err(memcache_error(&denial)),
         }
     }
@@ -75,8 +78,8 @@ pub(super) enum Denial {
     Busy,
     /// The command is expensive, and its client has waited too long on an overloaded core.
     Overloaded,
-    /// The request must wait for a pause to end, for a script, for memory, or for a command that runs in steps.
-    Held,
+    /// The request must wait.
+    Held(Wait),
 }
 
 /// The command flags that admission depends on.
@@ -170,33 +173,36 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
 #[cold]
 pub(super) fn deny(cache: &mut Cache, cx: Context<'_>, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
     match (denial, cx.prepared.lookup) {
-        (Denial::Held | Denial::Slot(SlotError::Held), _) => pause::hold(cache, cx),
+        (Denial::Held(wait), _) => pause::hold(cache, cx, wait),
+        (Denial::Slot(SlotError::Held), _) => pause::hold(cache, cx, Wait::new(WaitReason::Slot)),
         (denial, Lookup::Command(command)) => deny_resp(cache, cx, command, denial, reply),
         (denial, Lookup::Memcache(verb)) => deny_memcache(cache, cx, verb, denial, reply),
         (_, Lookup::Invalid(_)) => unreachable!("invalid requests are admitted"),
     }
 }
 
-/// True if a held request must keep waiting.
-pub(super) fn is_still_held(cache: &Cache, cx: Context<'_>) -> bool {
-    Flags::of(cache, cx).is_some_and(|flags| is_paused(cache, flags) || cache.waits_for_memory(flags.any))
-        || waits_for_script(cache, cx.client)
-        || is_slot_held(cache, cx)
+/// Why a held request must keep waiting, unless only `admit` can tell.
+pub(super) fn remaining_wait(cache: &Cache, cx: Context<'_>) -> Option<Wait> {
+    Flags::of(cache, cx)
+        .and_then(|flags| pause_wait(cache, flags).or_else(|| full_accounts::wait_of(cache, cx)))
+        .or_else(|| script_wait(cache, cx.client))
+        .or_else(|| slot_wait(cache, cx))
 }
 
-/// True if a slow script has the shards, and this client waits for its end instead of getting -BUSY. The primary's
-/// stream always waits, since an error would stop the replica.
-pub(super) fn waits_for_script(cache: &Cache, client: ClientIndex) -> bool {
-    match cache.shards.busy() {
+/// The wait of a client for the slow script that has the shards; `None` if there is none, or the client gets -BUSY. The
+/// primary's stream always waits, since an error would stop the replica.
+pub(super) fn script_wait(cache: &Cache, client: ClientIndex) -> Option<Wait> {
+    let must_wait = match cache.shards.busy() {
         Busy::No => false,
         Busy::Held => true,
         Busy::Refused => cache.replication.is_primary(client),
-    }
+    };
+    must_wait.then(|| cache.script_wait())
 }
 
-/// True while the slot of a request's keys is changing owners.
-pub(super) fn is_slot_held(cache: &Cache, cx: Context<'_>) -> bool {
-    cache.modes.any(cache_mode::HOLDS_SLOTS) && matches!(check_slots(cache, cx), Err(SlotError::Held))
+/// The wait of a request while the slot of its keys is changing owners.
+pub(super) fn slot_wait(cache: &Cache, cx: Context<'_>) -> Option<Wait> {
+    cache.waits.hold(WaitReason::Slot).filter(|_| matches!(check_slots(cache, cx), Err(SlotError::Held)))
 }
 
 /// True if this server has stopped serving a request's keys, or accepting writes, while the request waited for a loan.
@@ -205,7 +211,7 @@ pub(super) fn is_revoked(cache: &Cache, cx: Context<'_>) -> bool {
         return check_slots(cache, cx).is_err();
     }
     let Some(flags) = Flags::of(cache, cx).filter(|_| !cx.prepared.is_memcache()) else { return false };
-    cache.replication.is_paused_for_failover && is_paused(cache, flags)
+    cache.replication.is_paused_for_failover && pause_wait(cache, flags).is_some()
         || is_read_only(cache, flags) && !cache.replication.is_primary(cx.client)
 }
 
@@ -256,7 +262,7 @@ impl Denial {
             )),
             Denial::Busy => cache.scripts.busy_error(),
             Denial::Overloaded => OVERLOADED,
-            Denial::Held => unreachable!("a held request gets no reply"),
+            Denial::Held(_) => unreachable!("a held request gets no reply"),
             Denial::Forbidden(_) => unreachable!("its error names the user, so `access::deny` makes it"),
         }
     }
@@ -285,7 +291,7 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
     let error = match denial {
         Denial::Forbidden(violation) => {
             let error = access::deny(cache, cx.client, violation, cx.request.args());
-            if is_exec { transaction::reject_exec(cache, cx.client, &error.0) } else { error }
+            if is_exec { transaction::reject_exec(cache, cx.client, error.as_str()) } else { error }
         }
         Denial::Slot(error) => {
             if is_exec {
@@ -303,7 +309,7 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
             if is_exec =>
         {
             let cause = denial.into_error(cache, command);
-            transaction::reject_exec(cache, cx.client, &cause.0)
+            transaction::reject_exec(cache, cx.client, cause.as_str())
         }
         denial => denial.into_error(cache, command),
     };
@@ -340,7 +346,7 @@ fn memcache_error(denial: &Denial) -> &'static str {
         Denial::ReadOnly => "SERVER_ERROR read only replica",
         Denial::WritesRefused(_) => "SERVER_ERROR writes are refused for now",
         Denial::Busy => MEMCACHE_BUSY,
-        Denial::SubscriberMode | Denial::Overloaded | Denial::Held | Denial::Slot(_) => {
+        Denial::SubscriberMode | Denial::Overloaded | Denial::Held(_) | Denial::Slot(_) => {
             unreachable!("memcached has no pub/sub or expensive commands, and the other requests wait or are forwarded")
         }
     }
@@ -446,15 +452,21 @@ fn check_authenticated(cache: &Cache, client: ClientIndex, flags: Flags) -> Resu
 }
 
 fn check_not_held(cache: &Cache, cx: Context<'_>, flags: Flags) -> Result<(), Denial> {
-    if cache.modes.any(cache_mode::BUSY) && flags.own & flag::ALLOW_BUSY == 0 {
-        return Err(if waits_for_script(cache, cx.client) { Denial::Held } else { Denial::Busy });
+    if !cache.modes.any(cache_mode::HOLDS) {
+        return Ok(());
     }
-    let is_key_held = cache.modes.any(cache_mode::HOLDS_KEYS)
-        && flags.any & (flag::WRITE | flag::MAY_REPLICATE) != 0
+    if cache.modes.any(cache_mode::BUSY) && flags.own & flag::ALLOW_BUSY == 0 {
+        return Err(script_wait(cache, cx.client).map_or(Denial::Busy, Denial::Held));
+    }
+    let may_change_keys = flags.any & (flag::WRITE | flag::MAY_REPLICATE) != 0
         && flags.own & flag::PUBSUB == 0
-        && !cache.replication.is_primary(cx.client)
-        && steps::is_held(cache, cx);
-    if is_key_held || is_paused(cache, flags) || cache.waits_for_memory(flags.any) { Err(Denial::Held) } else { Ok(()) }
+        && !cache.replication.is_primary(cx.client);
+    let key_wait = may_change_keys.then(|| steps::key_wait(cache, cx)).flatten();
+    let wait = pause_wait(cache, flags)
+        .or(key_wait)
+        .or_else(|| full_accounts::wait_of(cache, cx))
+        .or_else(|| full_accounts::removal_wait(cache, cx).filter(|_| !cache.is_removal_checked));
+    wait.map_or(Ok(()), |wait| Err(Denial::Held(wait)))
 }
 
 /// A transaction is rejected as a whole, at EXEC.
@@ -469,9 +481,10 @@ fn check_not_shed(cache: &mut Cache, client: ClientIndex, command: Command, flag
     Err(Denial::Overloaded)
 }
 
-fn is_paused(cache: &Cache, flags: Flags) -> bool {
+fn pause_wait(cache: &Cache, flags: Flags) -> Option<Wait> {
     let writes = flags.any & (flag::WRITE | flag::MAY_REPLICATE) != 0;
-    flags.own & flag::PAUSE_EXEMPT == 0 && cache.pause.is_some_and(|pause| pause.all || writes)
+    let is_paused = flags.own & flag::PAUSE_EXEMPT == 0 && cache.pause.is_some_and(|pause| pause.all || writes);
+    cache.waits.hold(WaitReason::Pause).filter(|_| is_paused)
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ impl Cache {
         Attachment(Content::Script(user.is_restricted().then(|| Arc::clone(user))))
     }
 
-    /// Like `execute_for`, for a request with an attachment. With `Outcome::OnDisk`, the request has not run and the
+    /// Like `execute_for`, for a request with an attachment. With `Outcome::Queued`, the request has not run and the
     /// attachment is intact. `Outcome::Job` is a slow script: run the job with `finish_forwarded_script` once it ends.
     pub fn execute_attached(
         &mut self,
@@ -119,7 +119,7 @@ impl Cache {
                 if self.shards.busy() == Busy::No {
                     return self.execute_for(caller, prepared, request, reply);
                 }
-                let error = transaction::reject_exec(self, ClientIndex::PROXY, &self.scripts.busy_error().0);
+                let error = transaction::reject_exec(self, ClientIndex::PROXY, self.scripts.busy_error().as_str());
                 self.reply_error(&error, reply);
                 Outcome::Done
             }

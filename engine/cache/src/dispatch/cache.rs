@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::copies::HotCopies;
 use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::tracking_sync::SyncRounds;
-use crate::dispatch::{BlockedClients, Dataset, Effect, Effects, HeldCommands, Pause};
+use crate::dispatch::{BlockedClients, Dataset, Effect, Effects, Pause};
 use crate::error::CommandError;
 use crate::origins::Flights;
 use crate::persistence::SaveState;
@@ -34,6 +34,7 @@ use crate::session::{ClientIndex, Clients, Session};
 use crate::stats::{
     CommandLog, HotKeys, Incident, Incidents, LatencyMonitor, LogKind, PublishedStatus, Rates, ServerInfo, Timing,
 };
+use crate::wait::Waits;
 
 /// The state of one core: its shards, clients and subsystems.
 // With `dataset` first, passing it to a handler takes no instruction.
@@ -65,8 +66,8 @@ pub struct Cache {
     /// The pause in effect; see `refresh_pause`.
     pub(crate) pause: Option<Pause>,
     pub(crate) client_pause: Option<Pause>,
-    pub(crate) wakes: u64,
-    pub(crate) wake_at_us: Option<u64>,
+    /// The holds, and the wake-ups of waiting requests.
+    pub waits: Waits,
     pub(crate) blocked: BlockedClients,
     pub(crate) monitors: Monitors,
     /// Subscriptions.
@@ -96,11 +97,11 @@ pub struct Cache {
     pub(crate) transaction_bytes: usize,
     /// The memory that is not data.
     pub accounts: Accounts,
-    pub(super) held_commands: HeldCommands,
+
     /// Replies are limited by `unread_bytes_max` instead of their client's limit.
     pub lacks_reply_memory: bool,
-    /// Reads with large replies wait.
-    pub(super) holds_large_reads: bool,
+    /// The request that is being admitted was found to remove no value that a reply refers to.
+    pub(super) is_removal_checked: bool,
     /// Requests are being served during a loan that was not taken for them.
     pub(super) is_sharing_loan: bool,
     /// The request is forwarded even if this core has its keys, because it has to follow an earlier one.
@@ -190,11 +191,11 @@ impl Cache {
         let lacks_memory = self.lacks_reply_memory && error.is_about_reply_size();
         let error = if lacks_memory { &CommandError::NO_ROOM_FOR_REPLY } else { error };
         self.timing.note_gap();
-        self.statistics.error(&error.0);
+        self.statistics.error(error.as_str());
         if self.is_replaying() && self.is_replica() {
-            self.replication.apply_state.note_error(&error.0);
+            self.replication.apply_state.note_error(error.as_str());
         }
-        reply.error(&error.0);
+        reply.error(error.as_str());
     }
 
     /// The incidents of this core, for the server to record and log.

@@ -7,8 +7,10 @@ use cluster::{Change, Node, NodeId, Status};
 use protocol::Reply;
 
 use crate::cluster::ClusterMember;
-use crate::dispatch::{Cache, Effect, JobState};
+use crate::dispatch::{Cache, Effect, Event, JobState};
 use crate::error::CommandError;
+use crate::session::ClientIndex;
+use crate::wait::{Wait, WaitReason};
 
 const TIMEOUT_US: u64 = 10_000_000;
 /// Health reports wake no core.
@@ -32,8 +34,10 @@ impl ClassChange {
     pub fn new(prefix: &[u8], bound_ms: Option<u64>, now_us: u64) -> ClassChange {
         ClassChange { prefix: prefix.into(), bound_ms, until_us: now_us + TIMEOUT_US, proposed_in: None }
     }
+}
 
-    pub(super) fn poll(&mut self, cache: &mut Cache, reply: &mut Reply<'_>) -> JobState {
+impl Event for ClassChange {
+    fn poll(&mut self, cache: &mut Cache, _: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         let member = cache.cluster.membership.as_ref().expect("the command needs a cluster");
         let view = &member.cluster_state.view;
         if self.proposed_in.is_some_and(|epoch| epoch < view.epoch()) && view.classes.get(&self.prefix) == self.bound_ms
@@ -52,8 +56,7 @@ impl ClassChange {
             let change = Change::Class { prefix: self.prefix.clone(), bound_ms: self.bound_ms };
             cache.effects.push(Effect::ChangeCluster(change));
         }
-        cache.wake_at(cache.now.mono_us + POLL_US);
-        JobState::Parked
+        JobState::Waits(Wait::new(WaitReason::Node).until(self.until_us).retry_at(cache.now.mono_us + POLL_US))
     }
 }
 

@@ -5,9 +5,10 @@
 
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, Effect, JobState, RemoteReply, proxy};
+use crate::dispatch::{Cache, Call, Effect, Event, JobState, RemoteReply, proxy};
 use crate::error::CommandError;
 use crate::session::ClientIndex;
+use crate::wait::{Wait, WaitReason};
 
 /// How long to wait for all primaries to confirm a command, in microseconds. It is longer than a failover takes.
 const TIMEOUT_US: u64 = 5_000_000;
@@ -46,9 +47,15 @@ impl ClusterWide {
             cache.effects.push(Effect::Forward { client, node, words, is_memcache: false, is_silent: false, reply });
         }
     }
+}
 
-    /// Writes the reply once all primaries have confirmed or the timeout has passed, and retries otherwise.
-    pub fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+impl Event for ClusterWide {
+    fn held_bytes(&self) -> usize {
+        self.words.iter().map(|word| size_of_val(word) + word.len()).sum()
+    }
+
+    /// Replies once all primaries have confirmed or the timeout has passed, and retries otherwise.
+    fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         let now_us = cache.now.mono_us;
         if self.retry_us.is_some_and(|retry_us| retry_us <= now_us) {
             self.send(cache, client, true);
@@ -68,7 +75,7 @@ impl ClusterWide {
         if self.replies.iter().all(|reply| reply.get().is_some()) {
             self.retry_us.get_or_insert(now_us + RETRY_US_MIN.max(waited_us / 4));
         }
-        cache.wake_at(self.retry_us.unwrap_or(self.began_us + TIMEOUT_US));
-        JobState::Parked
+        let until_us = self.began_us + TIMEOUT_US;
+        JobState::Waits(Wait::new(WaitReason::Node).until(until_us).retry_at(self.retry_us.unwrap_or(until_us)))
     }
 }

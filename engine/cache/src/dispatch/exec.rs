@@ -169,7 +169,7 @@ impl Exec {
                     interruption = cache.suspension.yielded.take().map(|yielded| *yielded);
                 }
                 Fetch::TimedOut => {
-                    room::note_limit(cache, &fetch::TIMED_OUT.0);
+                    room::note_limit(cache, fetch::TIMED_OUT.as_str());
                     cache.reply_error(&fetch::TIMED_OUT, reply);
                 }
                 Fetch::Pending => {
@@ -192,8 +192,7 @@ impl Exec {
             Outcome::Done
             | Outcome::OtherCore { .. }
             | Outcome::OtherNode { .. }
-            | Outcome::Deferred { .. }
-            | Outcome::OnDisk { .. }
+            | Outcome::Queued { .. }
             | Outcome::FanOut(_) => {}
         }
     }

@@ -21,6 +21,7 @@ use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
 use crate::session::{Caching, ClientIndex, OwnedRequest, Session, mode};
 use crate::spec::{Command, flag, memcache};
+use crate::wait::{Wait, WaitReason};
 
 // `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
 // certain bits are set. A shared bit would take a shortcut by mistake.
@@ -347,8 +348,7 @@ fn execute_slow(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Ou
         Outcome::Job(job) if is_silent => job.silence(),
         Outcome::Job(_) => {}
         Outcome::OtherCore { is_silent: silent, .. }
-        | Outcome::OnDisk { is_silent: silent, .. }
-        | Outcome::Deferred { is_silent: silent, .. }
+        | Outcome::Queued { is_silent: silent, .. }
         | Outcome::OtherNode { is_silent: silent, .. } => *silent |= is_silent,
         Outcome::FanOut(fan_out) => {
             fan_out.is_silent = is_silent;
@@ -377,8 +377,11 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
             if round::is_round(cache, cx) {
                 return round::begin(cache, cx);
             }
-            if cache.holds_large_reads && command.spec().flags & flag::READONLY != 0 && !prepared.is_barrier() {
-                return try_read(cache, cx, command, reply);
+            if let Some(wait) = cache.waits.hold(WaitReason::Replies)
+                && command.spec().flags & flag::READONLY != 0
+                && !prepared.is_barrier()
+            {
+                return try_read(cache, cx, command, wait, reply);
             }
             run_observed(cache, cx, command, reply)
         }
@@ -400,13 +403,13 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
 
 /// Runs a read while memory for replies is scarce, and holds it instead if its reply turns out large.
 #[cold]
-fn try_read(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Outcome {
+fn try_read(cache: &mut Cache, cx: Context<'_>, command: Command, wait: Wait, reply: &mut Reply<'_>) -> Outcome {
     if command.spec().flags & flag::RUNS_SCRIPT != 0 || !reply.lower_limit(LARGE_REPLY_BYTES) {
         return run_observed(cache, cx, command, reply);
     }
     cache.is_trying_read = true;
     let outcome = run_observed(cache, cx, command, reply);
-    if std::mem::take(&mut cache.is_trying_read) { outcome } else { pause::hold(cache, cx) }
+    if std::mem::take(&mut cache.is_trying_read) { outcome } else { pause::hold(cache, cx, wait) }
 }
 
 /// Runs a command with the extra work for MONITOR, and that of `observe`.
@@ -463,18 +466,18 @@ fn run_on_lenders(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> 
     run_routed(cache, cx.client, cx.prepared, cx.request, reply)
 }
 
-/// Runs a held command; `None` if it must still be held.
-pub(super) fn retry(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Option<Outcome> {
+/// Runs a held command, or returns why it must still be held.
+pub(super) fn retry(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Wait> {
     let Context { client, prepared, request } = cx;
-    if admission::is_still_held(cache, cx) {
-        return None;
+    if let Some(wait) = admission::remaining_wait(cache, cx) {
+        return Err(wait);
     }
     cache.clients.get_mut(client).set_waiting(None);
     // If shards are borrowed, the loan was not planned for this request.
     let was_sharing = std::mem::replace(&mut cache.is_sharing_loan, cache.dataset.shards.is_borrowing());
     let outcome = cache.execute(client, prepared, request, reply);
     cache.is_sharing_loan = was_sharing;
-    Some(outcome)
+    Ok(outcome)
 }
 
 /// Queues a command between MULTI and EXEC.
@@ -536,7 +539,7 @@ pub(super) fn finish_now(cache: &mut Cache, client: ClientIndex, outcome: Outcom
             JobState::Done => return Outcome::Done,
             JobState::Close => return Outcome::Close,
             JobState::More => {}
-            JobState::Parked | JobState::Asleep => unreachable!("a job that has timed out finishes"),
+            JobState::Waits(_) => unreachable!("a job that has timed out finishes"),
             JobState::QueriesCores => return Outcome::Job(job),
             JobState::Borrows { .. } => unreachable!("EXEC has borrowed all its shards"),
         }

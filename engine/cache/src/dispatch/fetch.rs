@@ -1,7 +1,7 @@
 //! Fetches keys from the SSD tier into memory before a command runs, so that commands need not know about the tier.
 //!
 //! ```text
-//! one key        -> Outcome::OnDisk: queued on the key, after any earlier requests for it
+//! one key        -> Queue::Ssd: queued on the key, after any earlier requests for it
 //! MGET, DEL, ... -> Outcome::FanOut: each key separately
 //! other commands -> a job that polls until all keys are in memory, then runs
 //! ```
@@ -20,7 +20,7 @@ use protocol::{Reply, Request};
 
 use crate::dispatch::origin::gate;
 use crate::dispatch::{
-    Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prepared, owners, predict, ssd, transaction,
+    Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prepared, Queue, owners, predict, ssd, transaction,
 };
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest};
@@ -28,6 +28,7 @@ use crate::spec::{Command, flag, keys, memcache};
 use crate::ssd::FetchMode;
 use crate::stats::Incident;
 use crate::text::number;
+use crate::wait::{Wait, WaitReason};
 
 /// How often a job or script checks whether its keys have been fetched, in microseconds: about the time of one read.
 pub(crate) const FETCH_POLL_US: u64 = 200;
@@ -205,11 +206,11 @@ fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Ver
     Some(owners::fan_out_memcache(cache, client, keys.start))
 }
 
-/// Returns `OnDisk` if a single-key request must wait for its key, or for earlier requests that do.
+/// Returns `Queued` if a single-key request must wait for its key, or for earlier requests that do.
 fn fetch_one(cache: &mut Cache, key: &Key<'_>, may_change: bool, overwrites: bool) -> Option<Outcome> {
     let id = l2::id_of(key.keyspace.0, key.place.hash);
     let is_cold = cache.fetches.is_awaited(id) || (!overwrites && cache.shards.fetch(key, may_change));
-    is_cold.then_some(Outcome::OnDisk { key: id, is_silent: false })
+    is_cold.then_some(Outcome::queued(Queue::Ssd(id)))
 }
 
 /// Starts reading all keys of a request that are not in memory. True if it must wait.
@@ -313,18 +314,22 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
         return Fetch::Ready;
     }
     cache.fetches.has_jobs = true;
-    cache.wake_at(cache.now.mono_us + FETCH_POLL_US);
     Fetch::Pending
 }
 
-/// True if a job that needs the SSD has to wait like a write. Its keys stay in memory together only if they are
-/// promoted, which adds them to the replication stream. This wait does not count towards the timeout.
-pub(super) fn waits_for_stream(cache: &mut Cache, since_us: &mut Option<u64>) -> bool {
-    if cache.replication.is_stream_full {
-        *since_us = Some(cache.ssd_time_us());
-        cache.wake_at(cache.now.mono_us + STREAM_POLL_US);
-    }
-    cache.replication.is_stream_full
+/// The wait of a job that has been waiting for the SSD since `since_us`, by `Cache::ssd_time_us`.
+pub(super) fn wait(cache: &Cache, since_us: Option<u64>) -> Wait {
+    let left_us = since_us.map(|us| us.saturating_add(cache.fetches.timeout_us).saturating_sub(cache.ssd_time_us()));
+    let now_us = cache.now.mono_us;
+    Wait::new(WaitReason::Ssd).until(left_us.map(|us| now_us.saturating_add(us))).retry_at(now_us + FETCH_POLL_US)
+}
+
+/// The wait of a job that needs the SSD while writes wait. Its keys stay in memory together only if they are promoted,
+/// which adds them to the replication stream. This wait does not count towards the timeout.
+pub(super) fn stream_wait(cache: &Cache, since_us: &mut Option<u64>) -> Option<Wait> {
+    let wait = cache.waits.hold(WaitReason::Replication).filter(|_| cache.replication.is_stream_full)?;
+    *since_us = Some(cache.ssd_time_us());
+    Some(wait.retry_at(cache.now.mono_us + STREAM_POLL_US))
 }
 
 /// The successful reads from the SSD on `cores` so far. Their shards must be here.
@@ -339,7 +344,7 @@ pub(super) fn refuse(cache: &mut Cache, client: ClientIndex, prepared: &Prepared
         cache.statistics.rejected[command.index()] += 1;
     }
     let is_exec = prepared.is(Command::Exec);
-    let error = if is_exec { transaction::reject_exec(cache, client, &TIMED_OUT.0) } else { TIMED_OUT };
+    let error = if is_exec { transaction::reject_exec(cache, client, TIMED_OUT.as_str()) } else { TIMED_OUT };
     cache.reply_error(&error, reply);
 }
 
@@ -378,7 +383,7 @@ fn note_timeout(cache: &mut Cache) {
 fn handle_arrival(cache: &mut Cache, arrival: Option<FinishedRead>) -> Option<FinishedRead> {
     if std::mem::take(&mut cache.fetches.has_jobs) {
         // The jobs poll again, and set the flag again if they must keep waiting.
-        cache.wakes += 1;
+        cache.waits.wake(WaitReason::Ssd);
     }
     let arrival = arrival.filter(|arrival| cache.fetches.is_awaited(arrival.key));
     if arrival.is_none() {
@@ -448,7 +453,7 @@ mod tests {
             rig.check(&[(command, reply)]);
             rig.node().set_hung(false);
             rig.check(&[("GET k", after)]);
-            let seen = rig.cache().incidents().take().unwrap_or_default();
+            let seen = rig.cache().incidents().take().unwrap();
             assert!(seen[super::Incident::SsdTimeout as usize].count > 0, "{command}");
         }
     }

@@ -41,7 +41,7 @@ impl<A: FinishReply> FinishReply for Result<A, CommandError> {
 #[cold]
 #[inline(never)]
 fn fail(cache: &mut Cache, call: &Call<'_>, error: &CommandError, reply: &mut Reply<'_>, start: Mark) -> Outcome {
-    if *error == steps::IN_STEPS {
+    if *error == CommandError::InSteps {
         steps::describe_deferred(cache, call, reply, start);
         reply.rewind(start);
         return steps::start_job(cache, call);
@@ -55,7 +55,7 @@ fn fail(cache: &mut Cache, call: &Call<'_>, error: &CommandError, reply: &mut Re
         cache.effects.incidents.note(Incident::MemoryFull, String::new);
         if cache.verdict == Verdict::Granted {
             cache.progress.is_refused = true;
-            room::note_limit(cache, &error.0);
+            room::note_limit(cache, error.as_str());
         }
     }
     cache.reply_error(error, reply);

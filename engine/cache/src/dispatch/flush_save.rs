@@ -8,7 +8,9 @@
 use protocol::memcache::binary::Header;
 use protocol::{Protocol, Reply};
 
-use crate::dispatch::{Cache, Effect, FILE_POLL_US, JobState};
+use crate::dispatch::{Cache, Effect, Event, FILE_POLL_US, JobState};
+use crate::session::ClientIndex;
+use crate::wait::{Wait, WaitReason};
 
 /// How long after its due time a delayed flush is assumed to have run on every core, in milliseconds.
 const DELAYED_FLUSH_SLACK_MS: u64 = 100;
@@ -23,20 +25,18 @@ pub(crate) struct FlushSave {
     may_wait: bool,
 }
 
-impl FlushSave {
-    /// Makes the next `poll` reply, because nothing blocks inside a transaction or script.
-    pub fn wait_no_longer(&mut self) {
+impl Event for FlushSave {
+    fn wait_no_longer(&mut self) {
         self.may_wait = false;
     }
 
     /// Replies once the snapshot that follows the flush has ended. That snapshot may first have to wait for the one of
     /// a full sync or an AOF rewrite.
-    pub fn poll(&self, cache: &mut Cache, reply: &mut Reply<'_>) -> JobState {
+    fn poll(&mut self, cache: &mut Cache, _: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         // Do not wait while a dataset is being loaded: the load replaces the data, and no snapshot starts until it
         // ends.
         if self.may_wait && !cache.saves.is_loading() && cache.saves.stats().ended_for_file <= self.after {
-            cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-            return JobState::Parked;
+            return JobState::Waits(Wait::new(WaitReason::File).retry_at(cache.now.mono_us + FILE_POLL_US));
         }
         match self.protocol {
             Protocol::Resp => reply.ok(),

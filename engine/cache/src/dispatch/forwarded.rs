@@ -5,7 +5,7 @@ use protocol::{Reply, Request};
 
 use crate::dispatch::execute::Reader;
 use crate::dispatch::{
-    Cache, Caller, Context, Lookup, Outcome, Prepared, SCRIPT_QUEUE, admission, apply, execute, fetch, script,
+    Cache, Caller, Context, Lookup, Outcome, Prepared, Queue, admission, apply, execute, fetch, script,
 };
 use crate::error::CommandError;
 use crate::modes::cache_mode;
@@ -13,8 +13,7 @@ use crate::session::ClientIndex;
 use crate::spec::flag;
 
 impl Cache {
-    /// Runs a request that another core has prepared and routed here. Returns `Done`, or `OnDisk` or `Deferred` if the
-    /// key is being fetched from the SSD or an origin.
+    /// Runs a request that another core has prepared and routed here. Returns `Done` or `Queued`.
     #[inline(always)]
     pub fn execute_for(
         &mut self,
@@ -34,7 +33,7 @@ impl Cache {
         }
     }
 
-    /// Like `execute_for`, for any request. If a script finds the script lock taken, it waits under `SCRIPT_QUEUE`.
+    /// Like `execute_for`, for any request. If a script finds the script lock taken, it joins `Queue::Script`.
     #[inline(never)]
     pub(super) fn execute_slowly_for(
         &mut self,
@@ -55,7 +54,7 @@ impl Cache {
             Lookup::Command(command) if command.spec().flags & flag::RUNS_SCRIPT != 0 => {
                 let outcome = script::run_locked(cache, cx, command, reply);
                 cache.scripts.awaits_lock = outcome.is_none();
-                outcome.unwrap_or(Outcome::OnDisk { key: SCRIPT_QUEUE, is_silent: false })
+                outcome.unwrap_or(Outcome::queued(Queue::Script))
             }
             _ => execute::run_routed(cache, ClientIndex::PROXY, prepared, request, reply),
         });
@@ -87,8 +86,7 @@ fn wait_for_script(
     let is_part = prepared.is_part || request.name() == protocol::memcache::DISCARD;
     if caller.is_primary || is_part || cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.
-        let key = fetch::queue_of(cache, caller, prepared, request).unwrap_or(SCRIPT_QUEUE);
-        return Outcome::OnDisk { key, is_silent: false };
+        return Outcome::queued(fetch::queue_of(cache, caller, prepared, request).map_or(Queue::Script, Queue::Ssd));
     }
     if let Lookup::Memcache(_) = prepared.lookup {
         reply.memcache_status(Header::of(request), admission::MEMCACHE_BUSY.as_bytes());

@@ -143,9 +143,7 @@ fn count_command(
     reply: &Reply<'_>,
 ) {
     let runs_elsewhere = match outcome {
-        Outcome::OtherCore { .. } | Outcome::OnDisk { .. } | Outcome::Deferred { .. } | Outcome::OtherNode { .. } => {
-            true
-        }
+        Outcome::OtherCore { .. } | Outcome::Queued { .. } | Outcome::OtherNode { .. } => true,
         Outcome::Job(job) => job.held_request().is_some(),
         Outcome::Done | Outcome::Close | Outcome::FanOut(_) => false,
     };
@@ -169,8 +167,7 @@ fn count_command(
         | Outcome::Job(_)
         | Outcome::OtherCore { .. }
         | Outcome::OtherNode { .. }
-        | Outcome::OnDisk { .. }
-        | Outcome::Deferred { .. } => {
+        | Outcome::Queued { .. } => {
             (encoding.bytes(request) + encoding.args_bytes(args), key_args(prepared.lookup, request))
         }
     };

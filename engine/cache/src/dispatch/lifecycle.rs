@@ -15,8 +15,8 @@ use crate::dispatch::script::slow;
 use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::tracking_sync::SyncRounds;
 use crate::dispatch::{
-    BlockedClients, Cache, Dataset, Effects, HeldCommands, access, admission, blocking, exec, hotkeys, monitor,
-    notifications, pause, role, slots, steps, transaction, views,
+    BlockedClients, Cache, Dataset, Effects, access, admission, blocking, exec, hotkeys, monitor, notifications, pause,
+    role, slots, steps, transaction, views,
 };
 use crate::modes::cache_mode;
 use crate::origins::Flights;
@@ -27,6 +27,7 @@ use crate::scripting::{ScriptCache, Scripts};
 use crate::session::{ClientIndex, ClientOrigin, Clients};
 use crate::stats::{HotKeys, LatencyMonitor, PublishedStatus, Rates, ServerInfo, Stopwatch, Timing};
 use crate::time::Now;
+use crate::wait::{WaitReason, Waits};
 
 /// The arguments of [`Cache::new`].
 pub struct CacheOptions {
@@ -94,8 +95,7 @@ impl Cache {
             config: options.config,
             pause: None,
             client_pause: None,
-            wakes: 0,
-            wake_at_us: None,
+            waits: Waits::default(),
             blocked: BlockedClients::default(),
             monitors: Monitors::default(),
             pubsub: PubSub::default(),
@@ -113,9 +113,9 @@ impl Cache {
             effects: Effects::default(),
             transaction_bytes: 0,
             accounts: Accounts::default(),
-            held_commands: HeldCommands::None,
+
             lacks_reply_memory: false,
-            holds_large_reads: false,
+            is_removal_checked: false,
             is_sharing_loan: false,
             forwards_all: false,
             admitted_part_bytes: 0,
@@ -146,13 +146,13 @@ impl Cache {
         if self.acl.is_stale() {
             access::refresh(self);
         }
-        if self.wake_at_us.is_some() {
+        if self.waits.next_retry_us().is_some_and(|us| us <= now.mono_us) {
             pause::expire(self);
         }
         if self.blocked.next_deadline_us().is_some_and(|us| us <= now.mono_us) {
             blocking::expire(self);
         }
-        if self.modes.any(cache_mode::HOLDS_KEYS) {
+        if self.waits.held().contains(WaitReason::Key) {
             steps::refresh_holds(self);
         }
         if self.monitors.is_muted() {

@@ -89,7 +89,7 @@ impl PendingExec {
                     self.parts.push_front(Part::Pending(job));
                     return state;
                 }
-                JobState::Parked | JobState::Asleep | JobState::Borrows { .. } => {
+                JobState::Waits(_) | JobState::Borrows { .. } => {
                     unreachable!("a queued command only waits for other cores")
                 }
             }

@@ -31,7 +31,7 @@ pub(super) fn note_request(cache: &mut Cache, cx: Context<'_>, outcome: Option<&
     let key = Key { keyspace: cache.dataset.shards.keyspace(database), place: prepared.place, bytes };
     let was_prefetched = predictor.note_read(&key, cache.dataset.now.unix_ms);
     cache.dataset.statistics.counters.prefetch_hits += u64::from(was_prefetched);
-    if !was_prefetched && !matches!(outcome, Some(Outcome::OnDisk { .. } | Outcome::Deferred { .. })) {
+    if !was_prefetched && !matches!(outcome, Some(Outcome::Queued { .. })) {
         return;
     }
     let predictions: Arc<[Prediction]> = predictor.note_miss(client_id, &key).into();

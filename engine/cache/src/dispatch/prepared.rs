@@ -12,6 +12,7 @@ use crate::dispatch::{Cache, FanOut, Job, LONG_REQUEST_MIN, LookupError};
 use crate::origins::FlightId;
 use crate::session::{ClientIndex, Session};
 use crate::spec::{Command, StatsNeeded, flag, memcache};
+use crate::wait::WaitReason;
 
 /// A request that was looked up and routed.
 #[derive(Clone, Copy, Debug)]
@@ -201,25 +202,45 @@ pub enum Outcome {
         /// The reply is suppressed.
         is_silent: bool,
     },
-    /// The key is being read from the SSD. Queue the request on the key, and run it with `Cache::execute_fetched` when
-    /// the read completes.
-    OnDisk {
-        /// The id of the queue.
-        key: u64,
-        /// The reply is suppressed.
-        is_silent: bool,
-    },
-    /// The value is being fetched by an origin query (a flight). Call `Cache::answer_deferred` when
-    /// `Cache::poll_origins` reports that flight. The request has already taken effect, so later requests need not
-    /// wait.
-    Deferred {
-        /// The flight that the request has joined.
-        flight: FlightId,
+    /// The request has to join a queue on this core, which has its key.
+    Queued {
+        /// That queue.
+        queue: Queue,
         /// The reply is suppressed.
         is_silent: bool,
     },
     /// Each key must run as a separate request; see `Cache::prepare_part`. The reply's header is already written.
     FanOut(FanOut),
+}
+
+impl Outcome {
+    /// The outcome of a request that has to join `queue`.
+    pub fn queued(queue: Queue) -> Outcome {
+        Outcome::Queued { queue, is_silent: false }
+    }
+}
+
+/// A queue of requests that wait on the core of their key, whichever core has their client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Queue {
+    /// The key with this ID is being read from the SSD. Run the request with `Cache::execute_fetched` after the read.
+    Ssd(u64),
+    /// A slow script has the shards, or the script lock is taken. Run the request again afterwards.
+    Script,
+    /// An origin is being queried. Call `Cache::answer_deferred` when `Cache::poll_origins` reports that flight. The
+    /// request has already taken effect, so later requests need not wait.
+    Origin(FlightId),
+}
+
+impl Queue {
+    /// What its requests wait for.
+    pub fn reason(self) -> WaitReason {
+        match self {
+            Queue::Ssd(_) => WaitReason::Ssd,
+            Queue::Script => WaitReason::Script,
+            Queue::Origin(_) => WaitReason::Origin,
+        }
+    }
 }
 
 impl Cache {

@@ -17,11 +17,12 @@ use protocol::{Arg, Reply, Request};
 
 use crate::acl::User;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Call, Context, Effect, Job, Outcome, owners, pause, slots};
+use crate::dispatch::{Cache, Call, Context, Effect, Event, Job, JobState, Outcome, owners, pause, slots};
 use crate::error::CommandError;
-use crate::session::mode;
+use crate::session::{ClientIndex, mode};
 use crate::spec::memcache::{self, Verb};
 use crate::spec::{Command, Parts, flag};
+use crate::wait::{Wait, WaitReason};
 
 /// The most keys of a request that is split among nodes. Its core sends all parts in one tick.
 const SPLIT_KEYS_MAX: usize = 100_000;
@@ -43,6 +44,18 @@ impl RemoteReply {
     pub fn set(&self, reply: &[u8]) {
         // Each request gets only one reply, so `set` cannot fail.
         let _ = self.0.set(reply.to_vec());
+    }
+}
+
+impl Event for RemoteReply {
+    fn poll(&mut self, _: &mut Cache, _: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        let Some(bytes) = self.get() else { return JobState::Waits(Wait::new(WaitReason::Node)) };
+        reply.raw(bytes);
+        JobState::Done
+    }
+
+    fn has_arrived(&self, _: &Cache) -> bool {
+        self.get().is_some()
     }
 }
 
@@ -101,7 +114,7 @@ pub(super) fn try_forward(
             let (mut words, reply) = (args_of(request), RemoteReply::default());
             words.push([USER_MARK, cache.clients.get(client).user().name().as_bytes()].concat());
             owners::begin_remote(cache, client, command);
-            let job = Job::remote(reply.clone());
+            let job = Job::event(reply.clone());
             cache.effects.push(Effect::Forward {
                 client,
                 node: *node,
@@ -126,7 +139,7 @@ pub(super) fn try_forward(
             }
             for slot in keys.map(|key| keyspace::slot(key.bytes())) {
                 match cache.cluster.check_slot(&cache.settings, slot, false, writes, false) {
-                    Err(SlotError::Held) => return Some(pause::hold(cache, cx)),
+                    Err(SlotError::Held) => return Some(pause::hold(cache, cx, Wait::new(WaitReason::Slot))),
                     Err(SlotError::Refused(error)) => {
                         cache.reply_error(&error, reply);
                         return Some(Outcome::Done);
@@ -250,7 +263,7 @@ pub(super) fn forward_memcache(
         (SlotError::Moved { .. }, Some(_)) => return owners::fan_out_memcache(cache, cx.client, verb.shape().0),
         (slot_error, _) => {
             let error = slot_error.into_error(&cache.cluster, &cache.settings, false);
-            format!("SERVER_ERROR {}", error.0.split_once(' ').map_or("", |(_, why)| why))
+            format!("SERVER_ERROR {}", error.as_str().split_once(' ').map_or("", |(_, why)| why))
         }
     };
     if is_silent {

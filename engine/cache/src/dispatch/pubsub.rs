@@ -49,7 +49,7 @@ pub(crate) fn subscribe(
     client: ClientIndex,
     command: Command,
     kind: SubscriptionKind,
-    names: &[Arg<'_>],
+    names: Vec<TopicName>,
 ) -> Outcome {
     let subscriber = match cache.clients.get(client).subscriptions.subscriber {
         Some(subscriber) => subscriber,
@@ -61,7 +61,6 @@ pub(crate) fn subscribe(
     };
     let (mut counts, mut confirmations) = (Vec::new(), Confirmations::new(kind));
     for name in names {
-        let name = TopicName::new(&cache.shards, name.bytes());
         if let Some(count) = cache.pubsub.table.subscribe(subscriber, kind, &name) {
             counts.push(count);
             cache.pubsub.update_counts(&mut cache.clients, client, |counts| counts[kind as usize] += 1);

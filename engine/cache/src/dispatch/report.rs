@@ -10,6 +10,7 @@ use crate::stats::{
     CommandReport, CoreReport, DatabaseReport, DurationCounts, HOT_RATES_MAX, KeyReport, LogKind, PersistenceReport,
     ReplicationReport, Report,
 };
+use crate::wait::WaitReason;
 
 impl Cache {
     /// The current statistics of this core.
@@ -21,6 +22,7 @@ impl Cache {
         let (memcache_hits, memcache_misses) = self.memcache.reads();
         let used_bytes = self.used_bytes();
         let [blocked_clients, pubsub_clients, watching_clients] = self.client_counts();
+        let (waiting_clients, wait_max_us) = self.wait_counts();
         Report {
             server_info: self.server_info.clone(),
             server_info_at_reset: self.server_info_at_reset.clone(),
@@ -31,6 +33,8 @@ impl Cache {
             used_bytes_max: self.used_bytes_max.max(used_bytes),
             clients: self.client_count() as u64,
             blocked_clients,
+            waiting_clients,
+            wait_max_us,
             blocked_clients_with_timeout: self.blocked.deadline_count() as u64,
             blocking_keys: self.shards.observers.blocking_keys(|_| true) as u64,
             // Only XREADGROUP is unblocked when its key is deleted.
@@ -90,6 +94,7 @@ impl Cache {
             slow: self.command_logs[LogKind::Slow as usize].entries().take(count_max).cloned().collect(),
             // A client's connections are spread over the cores, so each reports more than will be shown.
             clients: self.clients.busiest(4 * count_max, self.now.mono_us),
+            waiting: self.clients.waiting(count_max, self.now.mono_us),
         }
     }
 
@@ -99,6 +104,18 @@ impl Cache {
             let states = [session.is_waiting(), session.is_subscriber(), !session.watches.is_empty()];
             std::array::from_fn(|at| counts[at] + u64::from(states[at]))
         })
+    }
+
+    /// The number of waiting clients for each reason, and the longest wait that its client has not asked for.
+    fn wait_counts(&self) -> ([u64; WaitReason::COUNT], u64) {
+        let (mut counts, mut us_max) = ([0; _], 0);
+        for (wait, since_us) in self.clients.iter().filter_map(|(_, session)| session.wait()) {
+            counts[wait.reason as usize] += 1;
+            if !wait.reason.is_asked_for() {
+                us_max = us_max.max(self.now.mono_us.saturating_sub(since_us));
+            }
+        }
+        (counts, us_max)
     }
 
     /// The latency histograms of the commands that `wants` selects.

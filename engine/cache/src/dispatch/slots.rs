@@ -4,9 +4,9 @@ use protocol::Request;
 
 use crate::cluster::{ClusterMember, SlotError};
 use crate::dispatch::{Cache, Lookup};
-use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag, keys};
+use crate::wait::{Wait, WaitReason};
 
 /// How often a core checks for a new lease, or for the release of newly gained slots, in microseconds.
 const SETTLED_EVERY_US: u64 = 1000;
@@ -21,7 +21,7 @@ pub(super) fn refresh_lease(cache: &mut Cache) {
         refresh_open_slots(cache);
     }
     if must_poll {
-        cache.wake_at(cache.now.mono_us + SETTLED_EVERY_US);
+        cache.waits.wake_at(WaitReason::Slot, cache.dataset.now.mono_us + SETTLED_EVERY_US);
     }
 }
 
@@ -29,9 +29,10 @@ pub(super) fn refresh_lease(cache: &mut Cache) {
 pub(super) fn refresh_open_slots(cache: &mut Cache) {
     let Some(membership) = &mut cache.cluster.membership else { return };
     membership.refresh_open_slots(cache.dataset.shards.slot_map(), &cache.dataset.settings);
-    cache.dataset.modes.set(cache_mode::HOLDS_SLOTS, membership.holds_requests());
-    // Held requests are checked again.
-    cache.wakes += 1;
+    let wait = membership.holds_requests().then(|| Wait::new(WaitReason::Slot));
+    cache.set_hold(WaitReason::Slot, wait);
+    // Other slots may be held now, and commands may have been waiting for this view.
+    [WaitReason::Slot, WaitReason::Node].into_iter().for_each(|reason| cache.waits.wake(reason));
 }
 
 /// Checks that all keys of a command are in one slot, and that this node serves it to this client.

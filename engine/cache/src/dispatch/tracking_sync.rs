@@ -18,7 +18,9 @@ use cluster::Classes;
 use keyspace::CoreSet;
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Effect, JobState, tracking};
+use crate::dispatch::{Cache, Effect, Event, JobState, tracking};
+use crate::session::ClientIndex;
+use crate::wait::{Wait, WaitReason};
 
 /// One core's state for PINION SYNC.
 #[derive(Debug, Default)]
@@ -36,6 +38,12 @@ pub(crate) struct SyncRounds {
 }
 
 impl SyncRounds {
+    /// Adds a client to the next round, and returns the number of that round.
+    fn join(&mut self, id: u64) -> u64 {
+        self.next.push(id);
+        self.begun + 1
+    }
+
     /// True if `end_tick` has work.
     #[inline]
     pub fn is_wanted(&self) -> bool {
@@ -45,28 +53,42 @@ impl SyncRounds {
 
 /// One request.
 #[derive(Debug)]
-pub(super) struct SyncJob {
+pub(crate) struct SyncJob {
     /// The round that it waits for, once it has run.
     pub round: Option<u64>,
     pub wants_classes: bool,
 }
 
-/// Runs the job of client `id`.
-pub(super) fn poll(cache: &mut Cache, id: u64, job: &mut SyncJob, reply: &mut Reply<'_>) -> JobState {
-    let rounds = &mut cache.sync_rounds;
-    let round = *job.round.get_or_insert_with(|| {
-        rounds.next.push(id);
-        rounds.begun + 1
-    });
-    if rounds.ended < round {
-        return JobState::Asleep;
+impl Event for SyncJob {
+    fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        let id = cache.clients.get(client).id();
+        self.round.get_or_insert_with(|| cache.sync_rounds.join(id));
+        if !self.has_arrived(cache) {
+            return JobState::Waits(Wait::new(WaitReason::Core));
+        }
+        if self.wants_classes {
+            reply_classes(cache, reply)
+        } else {
+            reply.ok()
+        }
+        JobState::Done
     }
-    if job.wants_classes {
-        reply_classes(cache, reply)
-    } else {
-        reply.ok()
+
+    fn has_arrived(&self, cache: &Cache) -> bool {
+        self.round.is_some_and(|round| cache.has_ended_round(round))
     }
-    JobState::Done
+}
+
+impl Cache {
+    /// Asks for a round of messages to all cores. Once it has ended, all that they sent before this call has arrived.
+    pub fn begin_round(&mut self) -> u64 {
+        self.sync_rounds.join(self.clients.get(ClientIndex::PROXY).id())
+    }
+
+    /// True once a round has ended.
+    pub fn has_ended_round(&self, round: u64) -> bool {
+        self.sync_rounds.ended >= round
+    }
 }
 
 /// Replies with a map from prefixes to bounds. An edge's copy may have used up the bound of its home's class already,

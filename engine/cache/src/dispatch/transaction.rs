@@ -29,7 +29,7 @@ pub(super) fn may_hold(cache: &Cache, bytes: usize) -> bool {
 
 /// True if there is memory to watch these keys too.
 pub(crate) fn may_watch(cache: &Cache, keys: &[Arg<'_>]) -> bool {
-    may_hold(cache, keys.iter().map(|key| size_of::<Watch>() + key.bytes().len()).sum())
+    may_hold(cache, keys.iter().map(|key| Watch::bytes_for(key.bytes().len())).sum())
 }
 
 /// Watches a key for a client, unless it already does.

@@ -15,11 +15,12 @@ use keyspace::{Busy, Shards};
 use protocol::Reply;
 
 use crate::cluster::{ClusterMember, ClusterState, Clustering, IncomingSlots};
-use crate::dispatch::{Cache, Effect, JobState, blocking, pubsub, slots};
+use crate::dispatch::{Cache, Effect, Event, JobState, blocking, pubsub, slots};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 use crate::stats::Incident;
+use crate::wait::{Wait, WaitReason};
 
 impl Cache {
     /// Applies a new view. Requires all shards, and no request in flight.
@@ -51,7 +52,7 @@ impl Cache {
             return Err("the snapshot is still being loaded".to_owned());
         }
         if primary != current_primary {
-            self.set_primary(primary.clone()).map_err(|error| error.0.into_owned())?;
+            self.set_primary(primary.clone()).map_err(|error| error.as_str().to_owned())?;
             if primary.is_none() && !clustering.has_copy() {
                 // The SSD's items are from before a restart or from another shard, and no sync has replaced them.
                 self.shards.drop_slots_on_ssd(&(0..SLOT_COUNT).collect::<Vec<_>>());
@@ -210,22 +211,28 @@ pub(crate) fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64,
 
 /// Replies OK once this node has no slots, or with an error if its migrations have ended without that. They were
 /// requested at `began_us`.
-pub(super) fn poll_drained(cache: &mut Cache, began_us: u64, reply: &mut Reply<'_>) -> JobState {
-    const FAILED: CommandError = CommandError::text("ERR the slots did not move; see CLUSTER GETSLOTMIGRATIONS");
-    /// How long the migration task may take to notice a request.
-    const NOTICED_AFTER_US: u64 = 1_000_000;
-    let membership = cache.cluster.membership.as_ref().filter(|it| !it.cluster_state.myself().slots.is_empty());
-    let Some(clustering) = membership.map(|membership| &membership.clustering) else {
-        reply.ok();
-        return JobState::Done;
-    };
-    if cache.now.mono_us >= began_us + NOTICED_AFTER_US && clustering.stats().slots_to_move == 0 {
-        clustering.departing().clear();
-        cache.reply_error(&FAILED, reply);
-        return JobState::Done;
+#[derive(Debug)]
+pub(crate) struct DrainWait {
+    pub began_us: u64,
+}
+
+impl Event for DrainWait {
+    fn poll(&mut self, cache: &mut Cache, _: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        const FAILED: CommandError = CommandError::text("ERR the slots did not move; see CLUSTER GETSLOTMIGRATIONS");
+        /// How long the migration task may take to notice a request.
+        const NOTICED_AFTER_US: u64 = 1_000_000;
+        let membership = cache.cluster.membership.as_ref().filter(|it| !it.cluster_state.myself().slots.is_empty());
+        let Some(clustering) = membership.map(|membership| &membership.clustering) else {
+            reply.ok();
+            return JobState::Done;
+        };
+        if cache.now.mono_us >= self.began_us + NOTICED_AFTER_US && clustering.stats().slots_to_move == 0 {
+            clustering.departing().clear();
+            cache.reply_error(&FAILED, reply);
+            return JobState::Done;
+        }
+        JobState::Waits(Wait::new(WaitReason::Node).retry_at(cache.now.mono_us + NOTICED_AFTER_US))
     }
-    cache.wake_at(cache.now.mono_us + NOTICED_AFTER_US);
-    JobState::Parked
 }
 
 /// Starts CLUSTER RESET. Requests for this node's slots wait from now on, since the reset would delete what they write.
@@ -238,19 +245,26 @@ pub(crate) fn begin_reset(cache: &mut Cache) {
 }
 
 /// Replies OK once the reset that was requested at `began_us` is complete.
-pub(super) fn poll_reset(cache: &mut Cache, began_us: u64, reply: &mut Reply<'_>) -> JobState {
-    const LATE: CommandError = CommandError::text("ERR the reset is still pending after 30 seconds; see the log");
-    const TIMEOUT_US: u64 = 30_000_000;
-    const POLL_EVERY_US: u64 = 10_000;
-    if cache.cluster.clustering().is_none_or(|it| !it.stats().is_resetting) {
-        reply.ok();
-    } else if cache.now.mono_us >= began_us + TIMEOUT_US {
-        cache.reply_error(&LATE, reply);
-    } else {
-        cache.wake_at(cache.now.mono_us + POLL_EVERY_US);
-        return JobState::Parked;
+#[derive(Debug)]
+pub(crate) struct ResetWait {
+    pub began_us: u64,
+}
+
+impl Event for ResetWait {
+    fn poll(&mut self, cache: &mut Cache, _: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        const LATE: CommandError = CommandError::text("ERR the reset is still pending after 30 seconds; see the log");
+        const TIMEOUT_US: u64 = 30_000_000;
+        const POLL_EVERY_US: u64 = 10_000;
+        if cache.cluster.clustering().is_none_or(|it| !it.stats().is_resetting) {
+            reply.ok();
+        } else if cache.now.mono_us >= self.began_us + TIMEOUT_US {
+            cache.reply_error(&LATE, reply);
+        } else {
+            let wait = Wait::new(WaitReason::Node).until(self.began_us + TIMEOUT_US);
+            return JobState::Waits(wait.retry_at(cache.now.mono_us + POLL_EVERY_US));
+        }
+        JobState::Done
     }
-    JobState::Done
 }
 
 fn change_state(cache: &mut Cache, change: impl FnOnce(&mut ClusterState)) {

@@ -65,7 +65,7 @@ pub(super) fn flush_all(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut 
             cache.shards.set_flush_at_ms(None);
             cache.save_after_delayed_flush(None);
             if let Some(wait) = cache.save_after_flush(Protocol::Memcache, call.header()) {
-                return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
+                return Ok(Outcome::Job(Box::new(Job::event(wait))));
             }
         }
     }

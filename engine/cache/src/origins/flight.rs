@@ -70,7 +70,7 @@ impl Flight {
         Arc::new(Flight { bytes, keyspace, place, query, result, is_claimed, is_stored, watchers })
     }
 
-    /// The id that `Outcome::Deferred` uses.
+    /// The id that `Queue::Origin` uses.
     pub fn id(&self) -> FlightId {
         FlightId(std::ptr::from_ref(self).addr())
     }

@@ -17,6 +17,7 @@
 use bytes::Bytes;
 use keyspace::{CoreId, Shards};
 
+use super::Lagging;
 use crate::pubsub::{Audience, MessageLedger, SubscriptionTable, TopicName};
 use crate::session::{ClientIndex, Clients, SubscriptionKind, mode};
 use crate::text::glob::{self, Case};
@@ -28,6 +29,8 @@ pub struct PubSub {
     /// Number of clients on this core with a subscription.
     pub(crate) subscriber_count: usize,
     pub(crate) traffic: Traffic,
+    /// The cores that have lagging subscribers, with their names.
+    lagging: Vec<(CoreId, Lagging)>,
     /// The memory of the messages that this core has published.
     pub ledger: MessageLedger,
 }
@@ -125,6 +128,24 @@ impl PubSub {
             add(SubscriptionKind::Pattern, pattern);
         }
         audience
+    }
+
+    /// The names of the lagging subscribers of `core`.
+    pub(crate) fn lagging_on(&self, core: CoreId) -> Lagging {
+        self.lagging.iter().find(|(other, _)| *other == core).map_or(Lagging::NONE, |(_, names)| *names)
+    }
+
+    /// Records those names.
+    pub(crate) fn set_lagging(&mut self, core: CoreId, names: Lagging) {
+        self.lagging.retain(|(other, _)| *other != core);
+        self.lagging.extend((names != Lagging::NONE).then_some((core, names)));
+    }
+
+    /// True if a message would reach a subscriber that lags.
+    pub(crate) fn has_lagging_subscriber(&self, kind: SubscriptionKind, channel: &TopicName) -> bool {
+        let is_subscribed = self.table.subscriber_counts(CoreId(0), kind, channel).next().is_some();
+        let mut names = is_subscribed.then_some(channel).into_iter().chain(self.table.patterns_of(kind, channel));
+        names.any(|name| self.lagging.iter().any(|(_, lagging)| lagging.contains(name)))
     }
 
     /// The sorted names of one kind that have subscribers and match `pattern`.

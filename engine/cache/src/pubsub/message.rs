@@ -48,7 +48,8 @@ pub struct Published {
     pub(crate) cores: CoreSet,
     /// The channel and the payload are shared from this size on.
     shared_bytes_min: usize,
-    _copies: Option<Charge>,
+    /// The subscribers' copies in `MessageLedger::held`, and the whole message in `MessageLedger::in_transit`.
+    _charges: Option<[Charge; 2]>,
 }
 
 impl PartialEq for Published {
@@ -70,20 +71,21 @@ impl Published {
     ) -> Published {
         let room_bytes = COPIES_BYTES_MAX.saturating_sub(ledger.uncounted_bytes);
         let shared_bytes_min = (room_bytes / count).clamp(WORTH_SHARING_BYTES, SHARED_BYTES_MIN);
-        let mut copy_bytes = FRAME_BYTES;
+        let (mut copy_bytes, part_bytes) = (FRAME_BYTES, channel.bytes.len() + payload.len());
         for part in [&mut channel.bytes, &mut payload] {
             if part.len() < shared_bytes_min {
                 copy_bytes += part.len();
             } else {
                 copy_bytes += size_of::<Spliced>();
-                let _charge = ledger.charge(part.len());
+                let _charge = ledger.held.charge(part.len());
                 *part = Bytes::from_owner(SharedPart { bytes: std::mem::take(part), _charge });
             }
         }
         ledger.uncounted_bytes += copy_bytes * count;
         let leaves_core = home != origin || cores != CoreSet::only(origin);
-        let _copies = leaves_core.then(|| ledger.charge(size_of::<Published>() + copy_bytes * count + pattern_bytes));
-        Published { kind, channel, payload, origin, home, cores, shared_bytes_min, _copies }
+        let bytes = size_of::<Published>() + copy_bytes * count + pattern_bytes;
+        let _charges = leaves_core.then(|| [ledger.held.charge(bytes), ledger.in_transit.charge(bytes + part_bytes)]);
+        Published { kind, channel, payload, origin, home, cores, shared_bytes_min, _charges }
     }
 
     /// Encodes the message for the subscribers of `name`.
@@ -128,28 +130,45 @@ impl From<Vec<u8>> for Pushed {
 /// Counts the memory of the messages that a core has published. Any core may be the last to release one.
 #[derive(Debug, Default)]
 pub struct MessageLedger {
-    charged_bytes: usize,
+    held: Tally,
+    in_transit: Tally,
     /// The subscribers' copies of the messages since the last `count`.
     uncounted_bytes: usize,
-    released_bytes: Arc<AtomicUsize>,
 }
 
 impl MessageLedger {
     /// All bytes that were ever charged.
     #[inline]
     pub fn charged_bytes(&self) -> usize {
-        self.charged_bytes
+        self.held.charged_bytes
     }
 
     /// The bytes that have not been released.
     pub fn held_bytes(&self) -> usize {
-        self.charged_bytes - self.released_bytes.load(Ordering::Acquire)
+        self.held.bytes()
+    }
+
+    /// The size of the messages that have yet to reach the cores of their subscribers.
+    pub fn in_transit_bytes(&self) -> usize {
+        self.in_transit.bytes()
     }
 
     /// Like `held_bytes`, for the accounts, which decide from here on whether publishers wait.
     pub(crate) fn count(&mut self) -> usize {
         self.uncounted_bytes = 0;
         self.held_bytes()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    charged_bytes: usize,
+    released_bytes: Arc<AtomicUsize>,
+}
+
+impl Tally {
+    fn bytes(&self) -> usize {
+        self.charged_bytes - self.released_bytes.load(Ordering::Acquire)
     }
 
     fn charge(&mut self, bytes: usize) -> Charge {
@@ -158,7 +177,7 @@ impl MessageLedger {
     }
 }
 
-/// Keeps bytes in a `MessageLedger` until it is dropped.
+/// Keeps bytes in a `Tally` until it is dropped.
 #[derive(Debug)]
 struct Charge {
     bytes: usize,

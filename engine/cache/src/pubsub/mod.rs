@@ -1,6 +1,7 @@
 //! Messages that the server pushes to clients: pub/sub, client tracking invalidations, and MONITOR.
 
 mod channels;
+mod lagging;
 mod message;
 mod monitors;
 mod table;
@@ -13,3 +14,4 @@ pub use self::message::{MessageLedger, Published, Pushed};
 pub(crate) use self::monitors::Monitors;
 pub(crate) use self::table::{SubscriberCount, SubscriptionTable, TopicName};
 pub(crate) use self::tracking::{Invalidation, TrackedKeys, TrackingState};
+pub(crate) use lagging::Lagging;

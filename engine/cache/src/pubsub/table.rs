@@ -73,11 +73,17 @@ pub(crate) struct SubscriptionTable {
 }
 
 /// Approximate memory per subscription: one entry each in the subscriber's and the topic's set.
-const SUBSCRIPTION_BYTES: usize = 64;
-/// Memory per topic, apart from its name.
-const TOPIC_BYTES: usize = size_of::<Topic>() + 64;
+const SUBSCRIPTION_BYTES: usize = 96;
+/// Memory per topic, apart from its name. Its table may be half empty, and it has three small allocations.
+const TOPIC_BYTES: usize = 2 * size_of::<Topic>() + 128;
 
 impl SubscriptionTable {
+    /// The memory that a subscription adds on `core_count` cores, in bytes.
+    pub fn added_bytes(&self, kind: SubscriptionKind, name: &TopicName, core_count: usize) -> usize {
+        let is_new = self.topics[kind as usize].find(name.hash, |topic| topic.name == *name).is_none();
+        SUBSCRIPTION_BYTES + if is_new { core_count * (TOPIC_BYTES + name.bytes.len()) } else { 0 }
+    }
+
     /// Adds a subscriber without subscriptions.
     pub fn register(&mut self, client: ClientIndex) -> Subscriber {
         let state_mut = SubscriberState { client: Some(client), ..SubscriberState::default() };
@@ -91,7 +97,9 @@ impl SubscriptionTable {
         kind: SubscriptionKind,
         name: &TopicName,
     ) -> Option<SubscriberCount> {
-        match self.state_mut(subscriber).names[kind as usize].insert(name.clone(), true) {
+        // All subscribers share one copy of the name.
+        let shared = self.topic_or_new(kind, name).name.clone();
+        match self.state_mut(subscriber).names[kind as usize].insert(shared, true) {
             Some(true) => return None,
             Some(false) => {}
             None => self.held_bytes += SUBSCRIPTION_BYTES,
@@ -259,6 +267,7 @@ impl SubscriptionTable {
         if let Ok(idle) = self.topics[kind as usize].find_entry(name.hash, is_idle) {
             idle.remove();
             self.held_bytes -= TOPIC_BYTES + name.bytes.len();
+            keyspace::shrink_if_sparse(&mut self.topics[kind as usize], |topic| topic.name.hash);
         }
     }
 }

@@ -231,6 +231,7 @@ impl TrackingState {
             (Some(_), None) => self.clients.retain(|other| *other != client),
             (None, None) | (Some(_), Some(_)) => {}
         }
+        clients.recount(client);
     }
 }
 

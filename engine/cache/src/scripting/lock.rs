@@ -8,7 +8,7 @@
 //! flight, which may be queued behind a script, so it is withdrawn while `blocks_quiescence` is true.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 const FREE: u8 = 0;
 const RUNNING: u8 = 1;
@@ -27,6 +27,8 @@ struct Shared {
     state: AtomicU8,
     /// The number of suspended scripts that need a loan, or may never end.
     stalled: AtomicUsize,
+    /// The client of the script that was suspended last, with or without the lock.
+    suspended_client_id: AtomicU64,
 }
 
 impl ScriptLock {
@@ -53,6 +55,16 @@ impl ScriptLock {
     /// Tells the other cores that the holder keeps the lock beyond this tick.
     pub fn suspend(&self) {
         self.0.state.store(SUSPENDED, Ordering::Relaxed);
+    }
+
+    /// The client of the script that was suspended last. It is only shown to operators.
+    pub fn suspended_client_id(&self) -> u64 {
+        self.0.suspended_client_id.load(Ordering::Relaxed)
+    }
+
+    /// Records that client.
+    pub fn set_suspended_client_id(&self, id: u64) {
+        self.0.suspended_client_id.store(id, Ordering::Relaxed);
     }
 
     /// Frees the lock.

@@ -12,6 +12,7 @@
 //! The Lua integration itself is in the `scripts` crate.
 
 mod lock;
+mod producers;
 mod program;
 mod reach;
 mod script_cache;
@@ -64,6 +65,8 @@ pub struct Scripts {
     pub(crate) ended: Vec<(ClientIndex, Piece)>,
     /// A reusable buffer for the large values in replies to `redis.call`.
     pub(crate) splices: Vec<protocol::Spliced>,
+    /// The full accounts to which the running script has added.
+    pub(crate) fed: crate::wait::WaitReasons,
     /// A command called by a script is running.
     pub(crate) is_calling: bool,
     /// While a resumed script runs, the time of its first command.
@@ -297,7 +300,7 @@ impl Scripts {
         self.script_cache.lock.blocks_quiescence()
     }
 
-    /// True while requests from other cores must queue under `SCRIPT_QUEUE` without being tried.
+    /// True while requests from other cores must join `Queue::Script` without being tried.
     #[inline]
     pub fn awaits_lock(&self) -> bool {
         self.awaits_lock

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use scripts::{Account, Flags, Registered};
 
 use super::lock::ScriptLock;
+use super::producers::Producers;
 use super::short::ShortScripts;
 
 /// Maximum number of cached scripts that came only from EVAL.
@@ -139,6 +140,7 @@ pub struct ScriptCache {
     pub(crate) account: Account,
     pub(crate) lock: ScriptLock,
     pub(crate) short_scripts: ShortScripts,
+    pub(crate) producers: Producers,
 }
 
 /// Statistics for INFO.

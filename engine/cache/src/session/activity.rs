@@ -1,11 +1,14 @@
-//! The busiest clients of a core, for the dashboard.
+//! The busiest clients of a core and its waiting ones, for the dashboard.
 //!
 //! Connections from one host with one name count as one client, since applications use pools of them.
+
+use std::cmp::Reverse;
 
 use hashbrown::HashMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{Clients, Session};
+use crate::wait::Wait;
 
 /// The connections from one host with one name.
 #[derive(Clone, Debug)]
@@ -22,6 +25,28 @@ pub struct ClientGroup {
     pub connections: u64,
     /// Per second, since the previous report.
     pub requests: f64,
+}
+
+/// A connection whose next request waits.
+#[derive(Clone, Debug)]
+pub struct WaitingClient {
+    /// Its client ID.
+    pub id: u64,
+    /// Its address.
+    pub address: String,
+    /// From CLIENT SETNAME.
+    pub name: String,
+    /// What it waits for.
+    pub wait: Wait,
+    /// For how long it has, in microseconds.
+    pub waited_us: u64,
+}
+
+impl WaitingClient {
+    /// Sorts the longest waits first, and those that their clients have asked for last.
+    pub fn rank(&self) -> (bool, Reverse<u64>) {
+        (self.wait.reason.is_asked_for(), Reverse(self.waited_us))
+    }
 }
 
 /// What a session keeps between two reports.
@@ -44,6 +69,22 @@ impl Activity {
 }
 
 impl Clients {
+    /// Up to `count_max` waiting clients, chosen by `WaitingClient::rank`.
+    pub(crate) fn waiting(&self, count_max: usize, now_us: u64) -> Vec<WaitingClient> {
+        let mut all = Vec::from_iter(self.iter().filter_map(|(_, session)| Some((session.wait()?, session))));
+        if all.len() > count_max {
+            all.select_nth_unstable_by_key(count_max, |((wait, since_us), _)| (wait.reason.is_asked_for(), *since_us));
+        }
+        let describe = |((wait, since_us), session): ((Wait, u64), &Session)| WaitingClient {
+            id: session.id(),
+            address: session.origin().address.clone(),
+            name: session.name().to_owned(),
+            wait,
+            waited_us: now_us.saturating_sub(since_us),
+        };
+        all.into_iter().take(count_max).map(describe).collect()
+    }
+
     /// Up to `count_max` groups with the most requests since the previous call.
     pub(crate) fn busiest(&self, count_max: usize, now_us: u64) -> Vec<ClientGroup> {
         // The connections and the rate of a group, and its busiest connection with its rate.

@@ -19,6 +19,7 @@ use crate::acl::User;
 use crate::session::{ClientTracking, OwnedRequest, Subscriptions, TrackingMode, Transaction, Watch};
 use crate::spec::{Command, StatsNeeded, keys};
 use crate::time::Now;
+use crate::wait::Wait;
 
 /// A session's index in the table of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -119,14 +120,18 @@ pub struct Session {
     id: u64,
     connected_us: u64,
     origin: ClientOrigin,
-    name: String,
-    library_name: String,
-    library_version: String,
+    name: Box<str>,
+    library_name: Box<str>,
+    library_version: Box<str>,
     commands: u64,
     pub(super) activity: Cell<Activity>,
     transaction: Option<Box<Transaction>>,
     waiting: Option<BlockedOn>,
     was_unblocked: Option<UnblockReason>,
+    /// What its next request waits for, and since when, in monotonic microseconds.
+    wait: Option<(Wait, u64)>,
+    /// What `option_bytes` was at the last `Clients::recount`.
+    counted_bytes: usize,
     /// The watched keys.
     pub(crate) watches: HashTable<Watch>,
     /// The memory of `watches`.
@@ -437,6 +442,47 @@ impl Session {
         self.was_unblocked = None;
     }
 
+    /// Records what its next request waits for, for CLIENT LIST and the statistics.
+    #[inline]
+    pub fn show_wait(&mut self, wait: Option<Wait>, now_us: u64) {
+        let since_us = |wait: Wait| self.wait.filter(|(old, _)| old.reason == wait.reason).map_or(now_us, |(_, us)| us);
+        self.wait = wait.map(|wait| (wait, since_us(wait)));
+    }
+
+    /// What `show_wait` has recorded, and since when.
+    pub(crate) fn wait(&self) -> Option<(Wait, u64)> {
+        self.wait
+    }
+
+    /// The fields that CLIENT LIST appends to its line while it waits. Some libraries reject unknown fields in CLIENT
+    /// INFO.
+    pub(crate) fn wait_fields(&self, now: Now) -> String {
+        let Some((Wait { reason, holder, until_us, .. }, since_us)) = self.wait else { return String::new() };
+        let holder = holder.map(|holder| format!(" wait-holder={holder}")).unwrap_or_default();
+        let left = until_us.map(|us| format!(" wait-left-ms={}", us.saturating_sub(now.mono_us) / 1000));
+        let ms = now.mono_us.saturating_sub(since_us) / 1000;
+        format!(" wait={} wait-ms={ms}{holder}{}", reason.name(), left.unwrap_or_default())
+    }
+
+    /// The memory of its names and tracking options, in bytes. Every field is listed, so that a new one needs an
+    /// account.
+    fn option_bytes(&self) -> usize {
+        #[rustfmt::skip]
+let Session {
+            name, library_name, library_version, tracking,
+            // In the account of requests.
+            transaction: _, watches: _, watch_bytes: _,
+            // In `PubSub::held_bytes`.
+            subscriptions: _,
+            // Of a fixed size, which the account of connections has.
+            database: _, modes: _, user: _, version: _, last_command: _, active_us: _, id: _, connected_us: _,
+            origin: _, commands: _, activity: _, waiting: _, was_unblocked: _, wait: _, counted_bytes: _, is_monitor: _,
+            is_peer: _, may_relay: _, reads_replicas: _, has_forwarded_write: _, is_no_evict: _,
+            closes_after_acl_reply: _, accepts_redirects: _, buffers: _, connection: _,
+        } = self;
+        name.len() + library_name.len() + library_version.len() + tracking.as_ref().map_or(0, |it| it.held_bytes())
+    }
+
     /// True while the client is blocked.
     pub(crate) fn is_waiting(&self) -> bool {
         self.waiting.is_some()
@@ -466,7 +512,7 @@ impl Session {
     }
 
     pub(crate) fn set_name(&mut self, name: &str) {
-        name.clone_into(&mut self.name);
+        self.name = name.into();
         self.activity.set(self.activity.get().named(&self.origin.address, name));
     }
 
@@ -476,11 +522,11 @@ impl Session {
     }
 
     pub(crate) fn set_library_name(&mut self, name: &str) {
-        name.clone_into(&mut self.library_name);
+        self.library_name = name.into();
     }
 
     pub(crate) fn set_library_version(&mut self, version: &str) {
-        version.clone_into(&mut self.library_version);
+        self.library_version = version.into();
     }
 
     /// The client's line in CLIENT LIST, with Redis's fields, without line end.
@@ -554,6 +600,8 @@ pub(crate) struct Clients {
     id_step: u64,
     /// The id of the client for which the proxy session acts.
     pub proxied_id: u64,
+    /// The sum of `Session::counted_bytes`.
+    option_bytes: usize,
 }
 
 /// An id that no client has.
@@ -569,6 +617,7 @@ impl Clients {
             last_id: PROXY_ID,
             id_step: 0,
             proxied_id: 0,
+            option_bytes: 0,
         };
         let proxy = clients.connect(ClientOrigin::default(), proxy_user, true, Now::default());
         assert_eq!(proxy, ClientIndex::PROXY, "the first session is the proxy's");
@@ -593,13 +642,15 @@ impl Clients {
             connected_us: now.mono_us,
             activity: Cell::new(Activity::new(&origin.address, now.mono_us)),
             origin,
-            name: String::new(),
-            library_name: String::new(),
-            library_version: String::new(),
+            name: Box::default(),
+            library_name: Box::default(),
+            library_version: Box::default(),
             commands: 0,
             transaction: None,
             waiting: None,
             was_unblocked: None,
+            wait: None,
+            counted_bytes: 0,
             watches: HashTable::new(),
             watch_bytes: 0,
             is_monitor: false,
@@ -665,9 +716,23 @@ impl Clients {
         self.get_mut(client).connection = u32::MAX;
     }
 
+    /// Call after a change of a client's names or tracking options.
+    pub fn recount(&mut self, client: ClientIndex) {
+        let session = self.get_mut(client);
+        let bytes = session.option_bytes();
+        let before = std::mem::replace(&mut session.counted_bytes, bytes);
+        self.option_bytes = self.option_bytes + bytes - before;
+    }
+
+    /// The memory of all clients' names and tracking options, in bytes.
+    pub fn option_bytes(&self) -> usize {
+        self.option_bytes
+    }
+
     /// Ends a session.
     pub fn disconnect(&mut self, client: ClientIndex) {
         let session = self.sessions.remove(client.0 as usize);
+        self.option_bytes -= session.counted_bytes;
         self.by_id.remove(&session.id);
         self.hidden.retain(|hidden| *hidden != client);
     }

@@ -7,7 +7,7 @@ mod subscriptions;
 mod tracking;
 mod transaction;
 
-pub use activity::ClientGroup;
+pub use activity::{ClientGroup, WaitingClient};
 pub(crate) use clients::{BlockedOn, Clients, UnblockReason, mode};
 pub use clients::{BufferStats, ClientIndex, ClientOrigin, Session};
 pub use owned::OwnedRequest;

@@ -40,6 +40,11 @@ enum OwnedArg {
     Large(Bytes),
 }
 
+/// What the allocator takes for `bytes`. It has four sizes for each power of two.
+fn allocated_bytes(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).clamp(16, 4096))
+}
+
 impl OwnedRequest {
     /// A copy of `request`.
     pub fn new(request: Request<'_>) -> OwnedRequest {
@@ -93,7 +98,11 @@ impl OwnedRequest {
 
     /// Bytes held, for accounting.
     pub fn held_bytes(&self) -> usize {
-        size_of::<OwnedRequest>() + self.small.capacity() + size_of_val(&*self.args) + self.large_bytes
+        // The list that has the request may be half empty.
+        2 * size_of::<OwnedRequest>()
+            + allocated_bytes(self.small.capacity())
+            + allocated_bytes(size_of_val(&*self.args))
+            + self.large_bytes
     }
 }
 

@@ -42,6 +42,12 @@ pub(crate) struct ClientTracking {
 }
 
 impl ClientTracking {
+    /// Memory used, in bytes. A prefix also has entries in its core's map, and in the list that all cores share.
+    pub fn held_bytes(&self) -> usize {
+        const PREFIX_BYTES: usize = 192;
+        size_of::<ClientTracking>() + self.prefixes.iter().map(|prefix| PREFIX_BYTES + prefix.len()).sum::<usize>()
+    }
+
     /// True if the keys that the running command reads are tracked.
     pub fn tracks_reads(&self) -> bool {
         match self.scope {

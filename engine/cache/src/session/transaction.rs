@@ -89,7 +89,14 @@ impl Watch {
 
     /// Bytes held, for accounting.
     pub fn held_bytes(&self) -> usize {
-        size_of::<Watch>() + self.bytes.len()
+        Watch::bytes_for(self.bytes.len())
+    }
+
+    /// The memory of a watch on a key of this length, in its session and in its shard. Both have a copy of the key in a
+    /// table that may be half empty, and the session's table is large enough for its growth to count too.
+    pub fn bytes_for(key_bytes: usize) -> usize {
+        const SHARD_BYTES: usize = 144;
+        3 * size_of::<Watch>() + SHARD_BYTES + 2 * key_bytes.next_multiple_of(16)
     }
 
     /// The slot of the key.

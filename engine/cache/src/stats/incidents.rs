@@ -25,6 +25,10 @@ pub enum Incident {
     AcceptFailed,
     /// A client was disconnected because it was not reading and the total output buffer limit was reached.
     OutputBuffersFull,
+    /// A client that was reading was disconnected as the largest holder of a full account.
+    LargestHolder,
+    /// The progress sweep has restarted a connection. The example says what was due.
+    LostWakeUp,
     /// A client was disconnected because its incomplete request held memory that others were waiting for.
     StalledRequest,
     /// Writes have waited for memory. The example is the name of the full account.
@@ -77,7 +81,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 32] = [
+    pub const ALL: [Incident; 34] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -86,6 +90,8 @@ impl Incident {
         Incident::OutputLimit,
         Incident::AcceptFailed,
         Incident::OutputBuffersFull,
+        Incident::LargestHolder,
+        Incident::LostWakeUp,
         Incident::StalledRequest,
         Incident::WritesWait,
         Incident::BinaryMemcache,
@@ -123,10 +129,16 @@ pub struct IncidentSummary {
 }
 
 /// The incidents of one core that the server has not collected yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Incidents {
     seen: [IncidentSummary; Incident::ALL.len()],
     is_new: bool,
+}
+
+impl Default for Incidents {
+    fn default() -> Incidents {
+        Incidents { seen: std::array::from_fn(|_| IncidentSummary::default()), is_new: false }
+    }
 }
 
 impl Incidents {
@@ -167,7 +179,7 @@ impl Incidents {
 
     /// Takes the incidents since the last call, indexed like `Incident::ALL`; `None` if there are none.
     pub fn take(&mut self) -> Option<[IncidentSummary; Incident::ALL.len()]> {
-        std::mem::take(&mut self.is_new).then(|| std::mem::take(&mut self.seen))
+        self.is_new.then(|| std::mem::take(self).seen)
     }
 }
 
@@ -206,7 +218,8 @@ mod tests {
             ("for i = 1, 1e6 do redis.call([[setrange]], [[{k}]] .. i, 1e5, 1) end", "OOM", 1),
         ] {
             assert!(rig.run(&format!("EVAL '{script}' 0"))[1..].starts_with(error), "{script}");
-            let seen = &rig.cache().incidents().take().unwrap_or_default()[Incident::PartlyApplied as usize];
+            let seen = rig.cache().incidents().take().map(|all| all[Incident::PartlyApplied as usize].clone());
+            let seen = seen.unwrap_or_default();
             assert!(seen.count == count && (count == 0 || seen.example.starts_with(error)), "{script}: {seen:?}");
         }
     }

@@ -4,7 +4,7 @@ use keyspace::{CoreId, LargeKey};
 
 use super::{CommandLogEntry, DurationBuckets, HotKey, Report};
 use crate::accounts::Account;
-use crate::session::ClientGroup;
+use crate::session::{ClientGroup, WaitingClient};
 use crate::spec::Command;
 
 /// Buckets of the batch size histogram. Bucket `i` counts batches of at least 2^i and fewer than 2^(i+1) requests.
@@ -71,6 +71,8 @@ pub struct KeyReport {
     pub slow: Vec<CommandLogEntry>,
     /// The clients with the most requests since the previous report.
     pub clients: Vec<ClientGroup>,
+    /// The clients that have waited longest.
+    pub waiting: Vec<WaitingClient>,
 }
 
 /// The number of hot keys in a report. Each becomes a time series in the metrics.

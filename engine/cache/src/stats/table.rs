@@ -22,6 +22,7 @@ use super::{
 };
 use crate::accounts::AccountBytes;
 use crate::spec::Command;
+use crate::wait::WaitReason;
 
 define_stats! {
     /// A snapshot of one core's stats, or of all cores' after `Report::merge`. It is built on demand, and can be sent
@@ -62,6 +63,10 @@ define_stats! {
         clients: u64 = sum, info("clients", "connected_clients"), metric("pinion_clients");
         /// Blocked clients.
         blocked_clients: u64 = sum, info("clients", "blocked_clients"), metric("pinion_blocked_clients");
+        /// The clients whose next request waits, for each `WaitReason`.
+        waiting_clients: [u64; WaitReason::COUNT] = sum_each;
+        /// The longest current wait for anything but a blocking command's data or acknowledgements.
+        wait_max_us: u64 = max, info("clients", "pinion_longest_wait_us"), metric("pinion_longest_wait_seconds");
         /// Clients with CLIENT TRACKING enabled.
         tracking_clients: u64 = sum, info("clients", "tracking_clients"), metric("pinion_tracking_clients");
         /// Clients with a Pub/Sub subscription.
@@ -200,12 +205,15 @@ define_stats! {
         output_pauses: u64 = sum;
         /// Times that a paused client was resumed because it had stalled, possibly in the middle of a long pipeline.
         stalled_resumes: u64 = sum;
-        /// Clients disconnected because they had stalled while they held memory that others needed.
+        /// Clients disconnected because they held memory of a full account.
         evicted_clients: u64 = sum, info("stats", "evicted_clients"), metric("pinion_evicted_clients_total");
         /// Times that a client's large request waited for memory.
         request_waits: u64 = sum, info("stats", "pinion_request_waits"), metric("pinion_request_waits_total");
         /// Time for which writes or publishers waited for memory, on the core with the most.
         write_wait_us: u64 = max, info("stats", "pinion_write_wait_us"), metric("pinion_write_wait_seconds_total");
+        /// Connections that could have continued, and that only the progress sweep has restarted. Each is a bug.
+        progress_restarts: u64 = sum,
+            info("stats", "pinion_progress_restarts"), metric("pinion_progress_restarts_total");
         /// Clients disconnected by the idle timeout.
         idle_closes: u64 = sum;
         /// Times that the provided buffers ran out.

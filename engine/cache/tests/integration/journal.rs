@@ -265,7 +265,8 @@ impl Pair {
 pub fn set_stream_full(rig: &mut Rig, is_full: bool) {
     rig.node().each(|cache| {
         cache.primary_role.set_stream_usage(0, is_full);
-        cache.hold_commands(if is_full { cache::HeldCommands::Writing } else { cache::HeldCommands::None }, false);
+        let reason = cache::WaitReason::Replication;
+        cache.hold_for_memory(reason, is_full.then(|| cache::Wait::new(reason)));
     });
 }
 

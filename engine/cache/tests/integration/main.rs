@@ -4,7 +4,8 @@
 use cache::{
     Acl, Cache, CacheOptions, CacheSettings, Caller, ClientIndex, ClientOrigin, Config, CoreId, CoreSet, Effect,
     FanOut, FinishedRead, FlightId, Job, JobState, MemoryBudget, Now, Outcome, OwnedRequest, Prepared, PrimaryRole,
-    ReplicaRole, ReplyMerge, Reroute, Routing, SaveState, ScriptCache, ScriptState, shard_count, slot,
+    Queue, ReplicaRole, ReplyMerge, Reroute, Routing, SaveState, ScriptCache, ScriptState, Wait, WaitReason,
+    shard_count, slot,
 };
 
 mod allocations;

@@ -108,7 +108,7 @@ impl Pair {
                 }
             }
             Outcome::Job(mut job) => self.finish(core, &mut job, command, &mut reply),
-            Outcome::OnDisk { .. } | Outcome::Deferred { .. } => unreachable!("there is no SSD"),
+            Outcome::Queued { .. } => unreachable!("there is no SSD"),
             Outcome::FanOut(_) | Outcome::OtherNode { .. } => {
                 panic!("{command} fans out, which this rig does not support")
             }
@@ -122,7 +122,7 @@ impl Pair {
             match self.cache(core).run_job(client, job, reply) {
                 JobState::Done | JobState::Close => return,
                 JobState::More => {}
-                JobState::Parked | JobState::Asleep => panic!("{command} waits"),
+                JobState::Waits(_) => panic!("{command} waits"),
                 JobState::QueriesCores => {
                     let (cores, question) = job.take_task().expect("the task was not taken yet");
                     for asked in cores.iter() {

@@ -311,7 +311,7 @@ impl Rig {
             while state == JobState::More {
                 state = node.resume(job, &mut written);
             }
-            (!matches!(state, JobState::Parked | JobState::Asleep)).then(|| shown(&written))
+            (!matches!(state, JobState::Waits(_))).then(|| shown(&written))
         });
         assert!(replies.iter().all(|reply| *reply == replies[0]), "{replies:?}");
         replies.into_iter().next().expect("there is a node")

@@ -11,8 +11,8 @@ use super::settings::Settings;
 use super::text::{on_the_wire, render, words};
 use crate::{
     Cache, CacheOptions, Caller, ClientIndex, ClientOrigin, CoreId, CoreSet, Effect, FanOut, FlightId, Job, JobState,
-    Now, Outcome, OwnedRequest, Prepared, PrimaryRole, ReplicaRole, ReplyMerge, Reroute, Routing, SaveState,
-    ScriptCache, ScriptState, shard_count,
+    Now, Outcome, OwnedRequest, Prepared, PrimaryRole, Queue, ReplicaRole, ReplyMerge, Reroute, Routing, SaveState,
+    ScriptCache, ScriptState, Wait, WaitReason, shard_count,
 };
 
 /// A client's core and its index there.
@@ -291,10 +291,10 @@ impl Node {
     ) -> Outcome {
         let index = self.index();
         let outcome = match outcome {
-            Outcome::OtherCore { .. } | Outcome::OnDisk { .. } => {
+            Outcome::OtherCore { .. } | Outcome::Queued { queue: Queue::Ssd(_) | Queue::Script, .. } => {
                 let (core, is_silent) = match outcome {
                     Outcome::OtherCore { core, is_silent } => (core, is_silent),
-                    Outcome::OnDisk { is_silent, .. } => (self.location().core, is_silent),
+                    Outcome::Queued { is_silent, .. } => (self.location().core, is_silent),
                     _ => unreachable!("matched above"),
                 };
                 let caller = self.home().caller(index);
@@ -304,7 +304,7 @@ impl Node {
                 }
                 Outcome::Done
             }
-            Outcome::Deferred { flight, .. } => {
+            Outcome::Queued { queue: Queue::Origin(flight), .. } => {
                 let (core, caller, request) =
                     (self.location().core, self.home().caller(index), OwnedRequest::new(request));
                 self.deferred.push(Some(Deferred { core, flight, caller, prepared: *prepared, request }));
@@ -408,7 +408,7 @@ impl Node {
             Some(mut attachment) => cache.execute_attached((caller, &mut attachment), prepared, request, reply),
             None => cache.execute_for(caller, prepared, request, reply),
         };
-        while let Outcome::OnDisk { key, .. } = outcome {
+        while let Outcome::Queued { queue: Queue::Ssd(key), .. } = outcome {
             let mut disk = self.disk.take().expect("keys come from a disk");
             self.cache(core).fetches.add_awaited(key);
             if let Some(command) = self.meanwhile.take() {
@@ -422,7 +422,7 @@ impl Node {
             cache.fetches.remove_awaited(key);
             self.disk = Some(disk);
         }
-        if let Outcome::Deferred { flight, .. } = outcome {
+        if let Outcome::Queued { queue: Queue::Origin(flight), .. } = outcome {
             let (caller, prepared, request) = (*caller, *prepared, OwnedRequest::new(request));
             self.deferred.push(Some(Deferred { core, flight, caller, prepared, request }));
         }
@@ -509,17 +509,21 @@ impl Node {
                     self.home().run_job(index, job, &mut reply)
                 }
                 JobState::Borrows { cores, .. } => self.lend(cores, |home| home.run_job(index, job, &mut reply)),
-                JobState::Parked if self.settle_disk() => self.home().run_job(index, job, &mut reply),
-                JobState::Parked if self.disk.as_ref().is_some_and(|disk| disk.is_hung) => {
+                JobState::Waits(Wait { reason: WaitReason::Ssd, .. }) if self.settle_disk() => {
+                    self.home().run_job(index, job, &mut reply)
+                }
+                JobState::Waits(Wait { reason: WaitReason::Ssd, .. })
+                    if self.disk.as_ref().is_some_and(|disk| disk.is_hung) =>
+                {
                     self.now.mono_us += super::disk::TIMEOUT_US + 1;
                     self.begin_tick();
                     self.home().run_job(index, job, &mut reply)
                 }
-                JobState::Asleep if self.home().scripts.has_slow_script() => {
+                JobState::Waits(_) if job.held_request().is_none() && self.home().scripts.has_slow_script() => {
                     self.run_script_slice(self.location().core);
                     self.home().run_job(index, job, &mut reply)
                 }
-                JobState::Done | JobState::Close | JobState::More | JobState::Parked | JobState::Asleep => break,
+                JobState::Done | JobState::Close | JobState::More | JobState::Waits(_) => break,
             };
         }
         if let Some((prepared, request, to)) = job.take_reroute() {

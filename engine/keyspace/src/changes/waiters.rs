@@ -13,6 +13,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use item::{Key, Keyspace};
 
+use crate::sparse::shrink_if_sparse;
 use crate::values::Type;
 
 /// A blocked client, opaque to this crate.
@@ -100,6 +101,7 @@ impl Waiters {
         lines.retain(|(_, line)| !line.is_empty());
         if lines.is_empty() {
             entry.remove();
+            shrink_if_sparse(&mut self.keys, |awaited| awaited.hash);
             return false;
         }
         was_first

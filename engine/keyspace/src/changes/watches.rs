@@ -8,6 +8,8 @@
 use hashbrown::HashTable;
 use item::{Key, Keyspace};
 
+use crate::sparse::shrink_if_sparse;
+
 #[derive(Debug)]
 struct Watched {
     hash: u64,
@@ -60,6 +62,7 @@ impl Watches {
         let (watchers, changes) = (watched.watchers, watched.changes);
         if watchers == 0 {
             entry.remove();
+            shrink_if_sparse(&mut self.keys, |watched| watched.hash);
         }
         changes
     }

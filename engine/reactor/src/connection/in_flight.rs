@@ -3,7 +3,7 @@
 //! The summary starts over whenever no reply is pending. Until then it may include requests that have been answered,
 //! which only makes a later request wait, or go to the key's owner, when it would not have to.
 
-use cache::CoreId;
+use cache::{CoreId, WaitReason};
 
 /// A summary of the pending requests of one connection.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub struct InFlight {
     keys: [u64; 4],
     /// The first queued job is a request that had to wait for requests on other cores.
     pub has_conflict: bool,
+    /// What one of them waits for, unless all just wait for their cores.
+    pub reason: Option<WaitReason>,
 }
 
 impl InFlight {
@@ -30,6 +32,7 @@ impl InFlight {
     pub fn add(&mut self, core: Option<CoreId>, is_first: bool) {
         if is_first {
             (self.only_core, self.has_script, self.is_congested, self.keys) = (core, false, false, [0; 4]);
+            self.reason = None;
         } else if self.only_core != core {
             self.only_core = None;
         }

@@ -2,16 +2,18 @@
 //!
 //! ```text
 //!          end of stream, QUIT,            replies flushed,
-//!          protocol error                  or hard limit, reset
+//!          protocol error, reset           or hard limit
 //!   Open ----------------------> Draining -------------------> Lingering ----> Closing ----> (slot free)
 //!     |                             |     shutdown(SHUT_WR)       peer closed     ^   nothing in flight:
 //!     +-----------------------------+--------------------------   or timeout      |   close(2), generation + 1
-//!                 reset, hard limit, idle timeout --------------------------------+
+//!                 hard limit, idle timeout ---------------------------------------+
 //! ```
 //! No transition leads back: a connection that has left `Open` never serves a request again.
 //!
-//! Invariant: `backlog` (unserved input) is non-empty only while the connection is in `Core::run_list`, waits for
-//! replies, or waits for the client to read.
+//! Invariants
+//! - `backlog` (unserved input) is non-empty only while the connection is in `Core::run_list`, waits for replies, or
+//!   waits for the client to read.
+//! - After the end of the stream or a reset, the connection stays `Open` until all that was received has run.
 //!
 //! Absent on purpose: parsing, and deciding when to do I/O. Both are in `reactor::clients`.
 
@@ -21,15 +23,17 @@ pub mod connections;
 mod encryption;
 pub mod in_flight;
 pub mod pieces;
+pub mod reading;
 pub mod reorder;
 pub mod replies;
 pub mod transport;
 pub mod window;
 
-use cache::{ClientIndex, PendingReplica};
+use cache::{ClientIndex, PendingReplica, Wait, WaitReasons};
 use protocol::Protocol;
 use uring::{Ring, Socket, Token};
 
+use self::reading::Reading;
 use self::window::SizeEstimate;
 use crate::connection::assembler::Assembler;
 use crate::connection::backlog::Backlog;
@@ -87,6 +91,8 @@ pub enum CloseReason {
     OutputLimit,
     /// The client was not reading when the limit on all clients' output buffers was reached.
     TotalOutputLimit,
+    /// The client was reading, but held the most of a full account.
+    LargestHolder,
     /// The client had stopped in the middle of a request whose memory other clients were waiting for.
     StalledRequest,
     /// The idle timeout expired.
@@ -112,6 +118,7 @@ impl CloseReason {
             Some(CloseReason::IoError) => "the connection broke",
             Some(CloseReason::OutputLimit) => "over client-output-buffer-limit",
             Some(CloseReason::TotalOutputLimit) => "not reading, and the total output buffer limit is reached",
+            Some(CloseReason::LargestHolder) => "it held the most of a full account",
             Some(CloseReason::StalledRequest) => "its unfinished request held memory that other clients needed",
             Some(CloseReason::Idle) => "idle for longer than timeout",
             Some(CloseReason::Protocol) => "protocol error",
@@ -166,6 +173,8 @@ pub struct Connection {
     pub is_costly: bool,
     /// The client has closed its side. The connection drains once all requests are served.
     pub peer_ended: bool,
+    /// A send or a receive has failed. Its requests still run, and their replies are discarded.
+    pub is_broken: bool,
     /// The client is not reading its replies. Until it does, its input is queued in `backlog` and not parsed.
     pub paused: bool,
     /// How often the output limit was raised because the client had stalled.
@@ -174,8 +183,10 @@ pub struct Connection {
     pub backlog_extensions: u32,
     /// Close the connection without sending outstanding replies.
     pub close_asap: bool,
-    /// True if the first queued job (such as a blocking command) is blocked, and does not run until it is woken.
+    /// The first queued job waits, and does not run until it is woken.
     pub is_parked: bool,
+    /// The tick in which a job last ran.
+    pub job_tick: u64,
     /// The first queued job has requested a loan, and does not run until that is granted.
     pub awaits_loan: bool,
     /// Once all replies are sent, the socket moves to another thread.
@@ -186,8 +197,8 @@ pub struct Connection {
     pub opened_us: u64,
     /// The client is a subscriber, so the pub/sub output limits apply.
     pub is_subscriber: bool,
-    /// The connection is in `Core::parked`.
-    pub on_parked_list: bool,
+    /// The lists of `Core::waiting` that have the connection.
+    pub listed: WaitReasons,
     /// If true, receive once although the backlog is full: that is the only way to notice that a blocked client has
     /// disconnected.
     pub is_probing: bool,
@@ -242,8 +253,8 @@ pub struct Connection {
     pub has_messages: bool,
     /// When the send in flight began or last advanced.
     pub sending_since_us: u64,
-    /// When its socket's send buffer was last measured, and what it held.
-    pub socket_sample: Option<(u64, usize)>,
+    /// How the client has read since its socket's buffer became full.
+    pub reading: Option<Reading>,
     /// Its limits stay as they are while the account of replies is full: see `clients::overdraft`.
     pub may_overdraw: bool,
     /// The part of `charged_bytes` that belongs to a request which waits for a grant.
@@ -279,17 +290,19 @@ impl Connection {
             is_throttled: false,
             is_costly: false,
             peer_ended: false,
+            is_broken: false,
             paused: false,
             output_extensions: 0,
             backlog_extensions: 0,
             close_asap: false,
             is_parked: false,
+            job_tick: 0,
             awaits_loan: false,
             handover: None,
             is_unauthenticated: false,
             opened_us: now_us,
             is_subscriber: false,
-            on_parked_list: false,
+            listed: WaitReasons::default(),
             is_probing: false,
             received_bytes: 0,
             sent_bytes: 0,
@@ -316,7 +329,7 @@ impl Connection {
             referenced_bytes: 0,
             has_messages: false,
             sending_since_us: now_us,
-            socket_sample: None,
+            reading: None,
             may_overdraw: false,
             waiting_bytes: 0,
             grant: Grant::Unneeded,
@@ -356,10 +369,19 @@ impl Connection {
         self.begin_close(ring);
     }
 
-    /// True if the first queued job is blocked on something that may never happen. An SSD read completes or times out,
-    /// so it does not count.
+    /// What the first queued job waits for.
+    pub fn job_wait(&mut self) -> Option<Wait> {
+        self.replies.job().filter(|_| self.is_parked)?.wait()
+    }
+
+    /// True if the first queued job waits for something that may never happen.
     pub fn is_blocked_indefinitely(&mut self) -> bool {
-        self.is_parked && !self.replies.job().is_some_and(|job| job.is_fetching())
+        self.job_wait().is_some_and(|wait| wait.reason.ends_with_client())
+    }
+
+    /// True if the connection is being closed without regard to its requests and replies.
+    pub fn is_closing(&self) -> bool {
+        self.state == State::Closing || self.close_asap
     }
 
     /// Resets the quota if `tick` is a new tick.
@@ -411,11 +433,6 @@ impl Connection {
         extended(limit, BACKLOG_EXTENSION_FACTOR, self.backlog_extensions, is_output_full && !self.may_overdraw)
     }
 
-    /// True if a send has not advanced for `patience_us`.
-    pub fn is_stalled(&self, now_us: u64, patience_us: u64) -> bool {
-        self.transport.is_sending() && now_us.saturating_sub(self.sending_since_us) >= patience_us
-    }
-
     /// Unblocks a client that wants to send more before it reads. If its requests have been smaller than its replies,
     /// raises the limit on buffered requests; otherwise raises the limit on buffered replies.
     pub fn extend_limits(&mut self) {
@@ -444,17 +461,29 @@ impl Connection {
         self.transport.shrink();
     }
 
-    /// Bytes allocated for an incomplete request or TLS record.
-    pub fn incoming_bytes(&mut self) -> usize {
-        self.assembler.held_bytes() + self.transport.session().map_or(0, |session| session.incomplete_bytes())
-    }
-
-    /// Bytes allocated for the backlog, for jobs and for unsent replies.
-    pub fn queued_bytes(&self) -> usize {
-        self.backlog.held_bytes() + self.replies.held_bytes() + self.replies.job_bytes() + self.transport.held_bytes()
+    /// Bytes allocated for an incomplete request or TLS record, and for the backlog, jobs and unsent replies. Every
+    /// field is listed, so that a new one needs an account.
+    #[inline]
+    pub fn held_bytes(&mut self) -> [usize; 2] {
+        #[rustfmt::skip]
+let Connection {
+            assembler, transport, backlog, replies,
+            // Of a fixed size, which the account of connections has.
+            client: _, state: _, lane: _, close_reason: _, heads_left: _, is_throttled: _, is_costly: _, peer_ended: _,
+            is_broken: _, paused: _, output_extensions: _, backlog_extensions: _, close_asap: _, is_parked: _,
+            job_tick: _, awaits_loan: _, handover: _, is_unauthenticated: _, opened_us: _, is_subscriber: _, listed: _,
+            is_probing: _, received_bytes: _, sent_bytes: _, dirty: _, on_run_list: _, commands_left: _, bytes_left: _,
+            served_in_tick: _, progress_us: _, over_soft_since_us: _, active_us: _, rearmed_us: _, is_unix: _,
+            linger_until_us: _, in_flight: _, corked_until_us: _, charged_bytes: _, unread_bytes: _, promised_bytes: _,
+            message_bytes: _, referenced_bytes: _, has_messages: _, sending_since_us: _, reading: _, may_overdraw: _,
+            waiting_bytes: _, grant: _, asked_us: _, granted_us: _, size_estimate: _, is_awaiting: _,
+        } = self;
+        [
+            assembler.held_bytes() + transport.session().map_or(0, |session| session.incomplete_bytes()),
+            backlog.held_bytes() + replies.held_bytes() + replies.job_bytes() + transport.held_bytes(),
+        ]
     }
 }
-
 #[inline]
 fn extended(limit: usize, factor: usize, extensions: u32, is_output_full: bool) -> usize {
     match extensions {

@@ -27,8 +27,9 @@ pub struct Pieces {
     held_bytes: usize,
     /// The connection is queued for a step.
     pub is_scheduled: bool,
-    /// The long replies are written without waiting for the client, so that they release the values that they share.
-    is_hurried: bool,
+    /// Up to so many bytes are written without waiting for the client, so that long replies release the values that
+    /// they share.
+    ahead_bytes: usize,
 }
 
 impl Pieces {
@@ -85,9 +86,21 @@ impl Pieces {
         self.ready.is_empty() && self.long.is_empty()
     }
 
-    /// The sends that can start now.
-    pub fn ready(&self) -> impl Iterator<Item = &Outgoing> {
-        self.ready.iter()
+    /// Calls `each` with all its bytes, in wire order.
+    pub fn for_each(&self, each: &mut dyn FnMut(&[u8])) {
+        let of_send = |out: &Outgoing, each: &mut dyn FnMut(&[u8])| {
+            let mut from = 0;
+            for Splice { at, value } in &out.splices {
+                each(&out.bytes[std::mem::replace(&mut from, *at)..*at]);
+                each(value);
+            }
+            each(&out.bytes[from..]);
+        };
+        self.ready.iter().for_each(|out| of_send(out, each));
+        for (long, following) in &self.long {
+            each(&long.rest());
+            following.iter().for_each(|out| of_send(out, each));
+        }
     }
 
     /// The size on the wire, with an estimate for what is not written.
@@ -102,14 +115,16 @@ impl Pieces {
 
     /// The long reply that should be continued now.
     pub fn due(&self, is_output_full: bool) -> Option<&LongReply> {
-        let is_due = self.ready.is_empty() || self.is_hurried && !is_output_full;
+        let is_due = self.ready.is_empty() || self.wire_bytes < self.ahead_bytes && !is_output_full;
         self.long.front().map(|(long, _)| long).filter(|_| is_due)
     }
 
-    /// Stops waiting for the client if a long reply's command ran before `before_us`. Returns true if so.
-    pub fn hurry(&mut self, before_us: u64) -> bool {
-        self.is_hurried = self.long.front().is_some_and(|(long, _)| long.began_us() < before_us);
-        self.is_hurried
+    /// Writes up to `bytes_max` ahead of the client if a long reply's command ran before `before_us`. Returns true if
+    /// so.
+    pub fn hurry(&mut self, before_us: u64, bytes_max: usize) -> bool {
+        let is_late = self.long.front().is_some_and(|(long, _)| long.began_us() < before_us);
+        self.ahead_bytes = if is_late { bytes_max } else { 0 };
+        is_late
     }
 
     /// Runs a step of the first long reply. Returns true if that has added output.

@@ -695,29 +695,22 @@ impl<J> Replies<J> {
     }
 
     /// Like `Pieces::hurry`, also for the long replies that wait behind a send.
-    pub fn hurry(&mut self, before_us: u64) -> bool {
+    pub fn hurry(&mut self, before_us: u64, bytes_max: usize) -> bool {
         if self.has_deferred_output() {
             self.move_to_pieces();
         }
-        self.pieces().is_some_and(|pieces| pieces.hurry(before_us))
+        self.pieces().is_some_and(|pieces| pieces.hurry(before_us, bytes_max))
     }
 
     /// Calls `each` with the sendable bytes that have not been taken, in wire order. The simulator uses this to check
-    /// replies in the tick that encodes them. Long replies are not supported.
+    /// replies in the tick that encodes them.
     pub fn for_each_unsent(&self, mut each: impl FnMut(&[u8])) {
-        let mut in_wire_order = |bytes: &[u8], splices: &mut dyn Iterator<Item = (usize, &Bytes)>| {
-            let mut from = 0;
-            for (at, value) in splices {
-                each(&bytes[from..at]);
-                each(value);
-                from = at;
-            }
-            each(&bytes[from..]);
-        };
-        for piece in self.pieces.iter().flat_map(|pieces| pieces.ready()) {
-            in_wire_order(&piece.bytes, &mut piece.splices.iter().map(|splice| (splice.at, &splice.value)));
+        if self.pieces.is_none() && self.out.splices.is_empty() {
+            return each(&self.out.bytes);
         }
-        in_wire_order(&self.out.bytes, &mut self.out.splices.iter().map(|spliced| (spliced.at, &spliced.value)));
+        let mut tail = Pieces::default();
+        tail.push(Piece { bytes: self.out.bytes.clone(), splices: self.out.splices.clone() });
+        self.pieces.as_deref().into_iter().chain([&tail]).for_each(|pieces| pieces.for_each(&mut each));
     }
 
     /// Keeps the buffer of a finished send for reuse.
@@ -745,6 +738,12 @@ impl<J> Replies<J> {
         if self.out.is_empty() {
             self.out = Encoded::default();
         }
+    }
+
+    /// Drops the replies that could be sent.
+    pub fn discard_ready(&mut self) {
+        (self.out, self.pieces) = (Encoded::default(), None);
+        (self.splices_counted, self.splice_bytes, self.unshared_bytes) = (0, 0, 0);
     }
 
     /// Drops all outstanding replies.

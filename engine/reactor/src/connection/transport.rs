@@ -75,6 +75,8 @@ pub struct Transport {
     /// Bytes left in the send in flight, if there is one.
     sending: Option<usize>,
     sending_held_bytes: usize,
+    /// The send has not begun: see `hold_send`.
+    is_held: bool,
     is_shut_down: bool,
     encryption: Option<Box<Encryption>>,
 }
@@ -89,6 +91,7 @@ impl Transport {
             receiving,
             sending: None,
             sending_held_bytes: 0,
+            is_held: false,
             is_shut_down: false,
             encryption: None,
         }
@@ -174,12 +177,17 @@ impl Transport {
 
     /// Counts `out` as being sent, although it is sent only by `release_send`.
     pub fn hold_send(&mut self, out: &Outgoing) {
-        (self.sending, self.sending_held_bytes) = (Some(out.len()), held_bytes_of(out));
+        (self.sending, self.sending_held_bytes, self.is_held) = (Some(out.len()), held_bytes_of(out), true);
+    }
+
+    /// True between `hold_send` and the start of that send.
+    pub fn is_held(&self) -> bool {
+        self.is_held
     }
 
     /// Undoes `hold_send`.
     pub fn drop_held_send(&mut self) {
-        (self.sending, self.sending_held_bytes) = (None, 0);
+        (self.sending, self.sending_held_bytes, self.is_held) = (None, 0, false);
     }
 
     /// Starts the send that was held. Returns false if the socket has been shut down meanwhile.

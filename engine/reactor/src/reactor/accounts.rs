@@ -1,27 +1,27 @@
 //! Keeps a core's accounts current, and decides what has to wait for a full one.
 //!
 //! ```text
-//!   full account     who waits                              who is dropped, without progress
-//!   requests         large requests (`clients::grants`)     their clients (`clients::stalls`)
-//!   replies          each client, and all large reads       the largest clients
-//!   messages         publishers                             subscribers
-//!   removed values   writes and eviction                    readers, or the snapshot
-//!   snapshot         writes and eviction                    the snapshot (`snapshot::save`)
-//!   replication      writes                                 replicas (`replication::primary`)
-//!   pending, links   deep pipelines; for links, publishers  the link, by its timeout
+//!   full account     who waits                                  who is dropped (`clients::stalls`)
+//!   requests         large requests (`clients::grants`)         their stalled clients
+//!   replies          each client, and all large reads           stalled readers, then the largest
+//!   messages         those who publish to a lagging subscriber  stalled readers, then the largest
+//!   removed values   writes to a value that is being sent       stalled readers, then the largest
+//!   snapshot         writes and eviction                        the snapshot (`snapshot::save`)
+//!   replication      writes and publishers                      replicas (`replication::primary`), never the AOF
+//!   pending, links   deep pipelines; for links, publishers      the link, by its timeout
 //! ```
 //!
 //! Invariant: while anything waits, every core reviews its accounts each millisecond, so none acts on old figures.
 
-use cache::{Account, AccountBytes, HeldCommands, Incident, LARGE_REPLY_BYTES, Session};
+use cache::{Account, AccountBytes, Holder, Incident, LARGE_REPLY_BYTES, Session, Wait, WaitReason};
 
 use crate::connection::window::Window;
 use crate::connection::{Connection, SCARCE_BYTES};
 use crate::reactor::clients::buffers::Room;
 use crate::reactor::clients::limits::ConnectionLimits;
-use crate::reactor::clients::overdraft;
+use crate::reactor::clients::{overdraft, stalls};
 use crate::reactor::core::Core;
-use crate::reactor::cores::loads::MemoryLoad;
+use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, MemoryLoad};
 
 /// The accounts are reviewed before their time if the connections' buffers have changed by this much.
 const REVIEW_AFTER_BYTES: usize = 128 * 1024;
@@ -82,10 +82,7 @@ impl Core {
             (Account::Requests, buffers.request_bytes()),
             (Account::Replies, buffers.unread_bytes),
             (Account::Messages, buffers.message_bytes),
-            (
-                Account::Pending,
-                self.mesh.held_bytes() + self.disk_waiters.held_bytes() + self.flight_waiters.held_bytes(),
-            ),
+            (Account::Pending, self.mesh.held_bytes() + self.waiters.held_bytes()),
             (Account::Snapshot, self.saver.held_bytes() / self.mesh.core_count()),
             (Account::Links, self.peers.held_bytes()),
             (Account::Connections, self.cache.client_count() * CONNECTION_BYTES),
@@ -110,6 +107,7 @@ impl Core {
             waiting_bytes: (self.buffers.waiting_bytes as u64).max(self.grants.has_queue().into()),
             overdrawn_bytes,
             largest_unread_bytes: overdrawn_bytes.max(self.pressure.largest_unread_bytes as u64),
+            in_transit_bytes: self.cache.pubsub.ledger.in_transit_bytes() as u64,
             snapshots: self.cache.shards.snapshot().is_some().into(),
         };
         let others = self.mesh.loads.exchange(&mut self.mesh.share, own);
@@ -124,36 +122,76 @@ impl Core {
     #[inline(never)]
     pub(super) fn review_accounts(&mut self) {
         let [own, others] = self.share_accounts();
-        let (accounts, has_snapshot) = (&self.cache.accounts, own.snapshots + others.snapshots > 0);
-        // One value of any size may exceed the share. Values held by the SSD tier or a migration drain by themselves.
-        let largest_bytes = own.largest_removed_bytes.max(others.largest_removed_bytes / self.mesh.core_count() as u64);
-        let holders_bytes = if has_snapshot { u64::MAX } else { own.referenced_bytes + others.referenced_bytes };
-        let removed_bytes = accounts.total(Account::RemovedValues).min(holders_bytes);
-        let pressure = &mut self.pressure;
-        pressure.are_removed_values_full = removed_bytes >= accounts.bounds[Account::RemovedValues]
-            && removed_bytes.saturating_sub(largest_bytes) >= self.cache.share_bytes(Account::RemovedValues);
-        pressure.is_snapshot_full = has_snapshot && accounts.is_full(Account::Snapshot);
+        let (accounts, pressure) = (&self.cache.accounts, &mut self.pressure);
         pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
         pressure.others_waiting_bytes = others.waiting_bytes;
         let largest_bytes = own.largest_unread_bytes + others.largest_unread_bytes;
         let reply_bytes = accounts.total(Account::Replies).saturating_sub(largest_bytes);
         // Thousands of small replies can fill the account for good, and must not starve large ones.
         let overflows = reply_bytes >= accounts.bounds[Account::Replies] && largest_bytes >= LARGE_REPLY_BYTES as u64;
-        pressure.overflow_since_us = overflows.then(|| pressure.overflow_since_us.unwrap_or(self.now.mono_us));
-        self.cache.shards.is_eviction_held = pressure.is_snapshot_full || pressure.are_removed_values_full;
+        let [has_many_messages, holds_publishers, holds_senders] =
+            self.review_messages(own.in_transit_bytes + others.in_transit_bytes);
+        let [has_many_removed, holds_removals, is_snapshot_full] = self.review_removed_values(&own, &others);
+        self.pressure.holders.is_pressed = [overflows, has_many_messages, has_many_removed];
+        self.cache.shards.is_eviction_held = is_snapshot_full;
         self.buffers.room = self.room(reply_bytes);
         self.cache.lacks_reply_memory = self.buffers.room.spare_bytes == 0;
         self.mesh.pool.set_scarce(self.buffers.is_crowded());
-        self.hold_producers();
+        let is_holding = self.hold_producers([
+            (Account::Replies, overflows),
+            (Account::Links, self.cache.accounts.is_full(Account::Links)),
+            (Account::Messages, holds_publishers),
+            (Account::RemovedValues, holds_removals),
+            (Account::Snapshot, is_snapshot_full),
+            (Account::Replication, self.cache.primary_role.is_stream_full()),
+        ]);
+        if holds_senders || self.cache.waits.held().contains(WaitReason::Core) {
+            self.cache.hold_for_memory(WaitReason::Core, holds_senders.then(|| Wait::new(WaitReason::Core)));
+        }
         let accounts = &self.cache.accounts;
         let is_filling =
             |account: &Account| accounts.own[*account] > 0 && accounts.total(*account) >= accounts.bounds[*account] / 2;
-        self.pressure.needs_polling = self.pressure.held.is_some()
+        self.pressure.needs_polling = is_holding
             || self.pressure.has_waiting_requests
-            || self.pressure.overflow_since_us.is_some()
+            || self.pressure.holders.is_active()
             || self.cache.lacks_reply_memory
             || self.cache.pubsub.ledger.held_bytes() > REVIEW_AFTER_BYTES
             || DRAINED.iter().any(is_filling);
+    }
+
+    /// Whether the holders of messages are surveyed, whether their publishers wait, and whether all senders wait
+    /// because the cores have not caught up with them. Publishers wait before the account is full, so that
+    /// notifications still fit.
+    fn review_messages(&mut self, in_transit_bytes: u64) -> [bool; 3] {
+        let (accounts, holders) = (&self.cache.accounts, &mut self.pressure.holders);
+        let (bytes, eighth) = (accounts.total(Account::Messages), accounts.bounds[Account::Messages] / 8);
+        let (is_surveyed, is_held) = (bytes >= 4 * eighth, bytes >= 6 * eighth);
+        holders.message_bytes = if is_surveyed { holders.message_bytes.min(bytes) } else { bytes };
+        [is_surveyed, is_held, is_held && in_transit_bytes.max(holders.unsurveyed_bytes(accounts)) >= eighth]
+    }
+
+    /// Whether the readers of removed values are surveyed, whether removals wait for them, and whether all writes wait
+    /// for a snapshot. Values held by the SSD tier or a migration drain by themselves.
+    fn review_removed_values(&self, own: &MemoryLoad, others: &MemoryLoad) -> [bool; 3] {
+        let accounts = &self.cache.accounts;
+        // One value of any size may exceed the share.
+        let largest_bytes = own.largest_removed_bytes.max(others.largest_removed_bytes / self.mesh.core_count() as u64);
+        let is_too_much = |bytes: u64| {
+            bytes >= accounts.bounds[Account::RemovedValues]
+                && bytes.saturating_sub(largest_bytes) >= self.cache.share_bytes(Account::RemovedValues)
+        };
+        let (bytes, referenced_bytes) =
+            (accounts.total(Account::RemovedValues), own.referenced_bytes + others.referenced_bytes);
+        let is_surveyed = is_too_much(bytes.min(referenced_bytes));
+        let is_held = is_surveyed && {
+            let is_excused = bytes < stalls::steady_bytes_max(&self.cache);
+            let steady_bytes =
+                if is_excused { self.pressure.holders.of(Account::RemovedValues).steady_bytes } else { 0 };
+            is_too_much(bytes.min(referenced_bytes.saturating_sub(steady_bytes)))
+        };
+        let is_snapshot_full = own.snapshots + others.snapshots > 0
+            && (accounts.is_full(Account::Snapshot) || is_too_much(bytes.saturating_sub(referenced_bytes)));
+        [is_surveyed, is_held, is_snapshot_full]
     }
 
     /// Reports a noticeable wait of writes for the log. Call with each sweep.
@@ -163,24 +201,30 @@ impl Core {
         }
     }
 
-    /// Holds the commands that fill a full account, and releases the others.
-    fn hold_producers(&mut self) {
+    /// Holds the requests that add to the full accounts, and releases the others. Returns true if it holds any.
+    fn hold_producers(&mut self, accounts: [(Account, bool); 6]) -> bool {
         let (cache, pressure, now_us) = (&mut self.cache, &mut self.pressure, self.now.mono_us);
-        let reasons = [
-            (Account::Links, cache.accounts.is_full(Account::Links), HeldCommands::Publishing),
-            (Account::Messages, cache.accounts.is_full(Account::Messages), cache.message_senders()),
-            (Account::RemovedValues, pressure.are_removed_values_full, HeldCommands::Writing),
-            (Account::Snapshot, pressure.is_snapshot_full, HeldCommands::Writing),
-            (Account::Replication, cache.primary_role.is_stream_full(), HeldCommands::Writing),
-        ];
-        let reason = reasons.into_iter().filter(|(_, is_full, _)| *is_full).max_by_key(|(.., held)| *held);
         let waited_us = now_us.saturating_sub(std::mem::replace(&mut pressure.reviewed_us, now_us));
-        if let Some((account, _)) = pressure.held {
+        if let Some(account) = pressure.held.take() {
             self.counters.write_wait_us += waited_us;
             pressure.recently_held = Some((account, pressure.recently_held.map_or(0, |(_, us)| us) + waited_us));
         }
-        pressure.held = reason.map(|(account, ..)| (account, pressure.held.map_or(now_us, |(_, since_us)| since_us)));
-        cache.hold_commands(reason.map_or(HeldCommands::None, |(.., held)| held), pressure.overflow_since_us.is_some());
+        let is_holding = accounts.iter().any(|(_, is_full)| *is_full);
+        if !is_holding && cache.waits.held().is_empty() {
+            return false;
+        }
+        for (account, is_full) in accounts {
+            let reason = WaitReason::of(account).expect("requests wait for these accounts");
+            let (Holdings { largest: (_, client_id), has_waiters, .. }, since_us) =
+                (pressure.holders.of(account), cache.waits.held_since_us(reason));
+            let until_us = stalls::held_us_max(account).map(|us| since_us.unwrap_or(now_us) + us);
+            let wait = Wait::new(reason).held_by((client_id > 0).then_some(Holder::Client(client_id))).until(until_us);
+            cache.hold_for_memory(reason, is_full.then_some(wait));
+            if is_full && account != Account::Replies && (has_waiters || !HELD_ACCOUNTS.contains(&account)) {
+                pressure.held = Some(account);
+            }
+        }
+        is_holding
     }
 
     /// What the accounts leave to this core's connections. `reply_bytes` omits each core's largest client.

@@ -11,8 +11,8 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use cache::{
-    BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Job, Now, Prepared, SCRIPT_QUEUE, SerialPosition,
-    Shards, StatsNeeded,
+    BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Job, Now, Prepared, Queue, SerialPosition, Shards,
+    StatsNeeded, WaitReason,
 };
 use cluster::View;
 use protocol::resp::Limits;
@@ -31,9 +31,11 @@ use crate::reactor::clients::cork::Corks;
 use crate::reactor::clients::grants::Grants;
 use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::long_replies::LongReplies;
-use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, RunList, Waiting};
+use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, RunList, Turn};
+use crate::reactor::clients::suspects::ProgressSweep;
 use crate::reactor::clients::tls::UpgradeSink;
 use crate::reactor::clients::unsynced::UnsyncedReplies;
+use crate::reactor::clients::waiting::{self, Waiting};
 use crate::reactor::cluster::peers::Peers;
 use crate::reactor::cores::loans::Loans;
 use crate::reactor::cores::mesh::{Mesh, Place};
@@ -41,7 +43,7 @@ use crate::reactor::cores::rebalance::Rebalancer;
 use crate::reactor::cores::serve::Scratch;
 use crate::reactor::doorbell::Doorbell;
 use crate::reactor::fetch::disk::Disk;
-use crate::reactor::fetch::waiters::{DiskWaiters, FlightWaiters, Waiter};
+use crate::reactor::fetch::waiters::{Waiter, Waiters};
 use crate::reactor::message::CoreMessage;
 use crate::reactor::periodic::Periodic;
 use crate::reactor::pressure::Pressure;
@@ -74,10 +76,8 @@ pub struct Core {
     pub(crate) rebalancer: Rebalancer,
     /// Reads and writes of the SSD tier.
     pub disk: Disk,
-    /// Requests waiting for an SSD read.
-    pub disk_waiters: DiskWaiters,
-    /// Requests waiting for a value from an origin or from a client that holds a lease.
-    pub(crate) flight_waiters: FlightWaiters,
+    /// Requests for this core's keys that wait for the SSD, a script or an origin.
+    pub waiters: Waiters,
     /// The request from another core whose script is this core's slow script, and its job.
     pub(crate) forwarded_script: Option<(Waiter, Box<Job>)>,
     /// Requests that were queued behind a script could run, but the budget is spent.
@@ -137,12 +137,10 @@ pub struct Core {
     pub jobs: Vec<u32>,
     /// Connections whose long replies are to be continued.
     pub(crate) long_replies: LongReplies,
-    /// Connections whose first queued job is blocked. At most half of the entries refer to closed connections.
-    pub parked: Vec<Token>,
-    /// The number of entries in `parked` that refer to closed connections.
-    parked_stale: usize,
-    /// The value of `Cache::wakes` when the parked jobs were last woken.
-    pub(crate) wakes_seen: u64,
+    /// Connections that wait, by reason.
+    pub waiting: Waiting,
+    /// Finds connections whose wake-up was lost.
+    pub progress: ProgressSweep,
     /// Connections whose finished replies are held back, to be sent together with pending replies from other cores.
     pub(crate) corks: Corks,
     pub(super) unsynced: UnsyncedReplies,
@@ -174,8 +172,7 @@ impl Core {
             loans: Loans::default(),
             rebalancer: Rebalancer::default(),
             disk: Disk::default(),
-            disk_waiters: DiskWaiters::default(),
-            flight_waiters: FlightWaiters::default(),
+            waiters: Waiters::default(),
             forwarded_script: None,
             has_script_backlog: false,
             peers: Peers::default(),
@@ -205,9 +202,8 @@ impl Core {
             jobs: Vec::new(),
             long_replies: LongReplies::default(),
             unsettled: VecDeque::new(),
-            parked: Vec::new(),
-            parked_stale: 0,
-            wakes_seen: 0,
+            waiting: Waiting::default(),
+            progress: ProgressSweep::default(),
             corks: Corks::default(),
             unsynced: UnsyncedReplies::default(),
             lingering: Vec::new(),
@@ -243,7 +239,7 @@ impl Core {
     /// timeout, so that a slow SSD cannot block a loan.
     pub fn is_quiescent(&self) -> bool {
         let is_disk_done = self.disk.is_idle() || self.loans.has_quiesce_timed_out(self.now.mono_us);
-        self.mesh.is_quiescent() && self.disk_waiters.is_empty() && is_disk_done
+        self.mesh.is_quiescent() && self.waiters.have_all_run() && is_disk_done
     }
 
     /// True while this core runs no tick, because its shards are lent or it waits for those of its lenders.
@@ -283,7 +279,7 @@ impl Core {
     /// True if jobs or long replies can run.
     #[inline]
     pub(crate) fn has_long_work(&self) -> bool {
-        !self.jobs.is_empty() | self.long_replies.has_work(&self.pressure)
+        !self.jobs.is_empty() | self.long_replies.has_work()
     }
 
     /// Stores the next batch of the snapshot being loaded. Returns true if more work is ready.
@@ -334,9 +330,7 @@ impl Core {
         let mut connection = self.connections.remove(index);
         self.mesh.loads.remove(self.id());
         self.periodic.note_event();
-        if connection.on_parked_list {
-            self.prune_parked();
-        }
+        self.waiting.note_closed(&connection, &mut self.connections);
         self.buffers.discharge(&mut connection);
         self.buffers.set_awaiting(&mut connection, false);
         if connection.grant == Grant::Unbounded {
@@ -383,7 +377,7 @@ impl Core {
             false if is_heavy => Class::Heavy,
             false => Class::Light,
         };
-        self.run_list.push(class, Waiting { index, since_us: self.now.mono_us });
+        self.run_list.push(class, Turn { index, since_us: self.now.mono_us });
     }
 
     /// True for a connection that overload must not delay: one to the admin port, or a link between nodes.
@@ -471,18 +465,20 @@ impl Core {
         }
     }
 
-    /// Queues a request until `key` has been read from the SSD.
-    pub(crate) fn wait_for_disk(&mut self, key: u64, waiter: Waiter) {
-        self.cache.fetches.add_awaited(key);
-        self.disk.stats.waits += u64::from(key != SCRIPT_QUEUE);
-        if key == SCRIPT_QUEUE
-            && waiter.from == self.id()
+    /// Adds a request to a queue.
+    pub(crate) fn enqueue(&mut self, queue: Queue, waiter: Waiter) {
+        if let Queue::Ssd(key) = queue {
+            self.cache.fetches.add_awaited(key);
+            self.disk.stats.waits += 1;
+        }
+        if waiter.from == self.id()
             && let Some(connection) = self.connections.get(waiter.target.token)
         {
+            connection.in_flight.reason = Some(queue.reason());
             // Its client's later requests for this core's keys would run at once, and so overtake it.
-            connection.in_flight.has_script = true;
+            connection.in_flight.has_script |= queue == Queue::Script;
         }
-        self.disk_waiters.push(key, waiter);
+        self.waiters.push(queue, waiter);
     }
 
     /// Marks the connections dirty whose replies have been held back long enough.
@@ -493,25 +489,18 @@ impl Core {
         }
     }
 
-    /// Schedules the jobs of all blocked (`parked`) connections, so that each checks whether it can continue.
-    pub(crate) fn unpark(&mut self) {
-        for token in std::mem::take(&mut self.parked) {
-            if let Some(connection) = self.connections.get(token) {
-                connection.on_parked_list = false;
-                self.jobs.push(token.slot);
+    /// Has the connections tried again whose reasons to wait were woken.
+    pub(crate) fn wake_waiting(&mut self) {
+        for reason in self.cache.waits.take_due().iter() {
+            for token in self.waiting.take(reason) {
+                let Some(connection) = self.connections.get(token) else { continue };
+                connection.listed.set(reason, false);
+                if connection.is_parked {
+                    self.jobs.push(token.slot);
+                }
+                // A grant and a long reply are reconsidered when their connection is settled.
+                self.mark_dirty(token.slot);
             }
-        }
-        self.parked_stale = 0;
-    }
-
-    /// Notes that a connection in `parked` has closed, and prunes the list once most entries are closed connections.
-    /// Otherwise the list could grow without bound, since `unpark` may never be called.
-    fn prune_parked(&mut self) {
-        self.parked_stale += 1;
-        if self.parked_stale * 2 > self.parked.len() {
-            let connections = &mut self.connections;
-            self.parked.retain(|token| connections.get(*token).is_some());
-            self.parked_stale = 0;
         }
     }
 
@@ -590,7 +579,7 @@ impl Core {
         }
     }
 
-    /// Updates a connection's memory charge, and the buffer sizes that CLIENT LIST reports for it.
+    /// Updates a connection's memory charge, and the buffer sizes and the wait that CLIENT LIST reports for it.
     pub(crate) fn refresh_client_stats(&mut self, index: u32) {
         let Some(connection) = self.connections.at(index) else { return };
         connection.shrink_if_idle(self.now.mono_us);
@@ -606,7 +595,15 @@ impl Core {
             received_bytes: connection.received_bytes,
             sent_bytes: connection.sent_bytes,
         };
-        self.cache.session_mut(client).buffers = stats;
+        let wait = waiting::wait_of(connection, self.cache.is_clustered() && !self.cache.cluster.is_leased());
+        let wait = wait.map(|wait| match wait.reason {
+            WaitReason::Script if !connection.is_parked => self.cache.script_wait(),
+            WaitReason::Replies => self.cache.waits.hold(wait.reason).unwrap_or(wait),
+            _ => wait,
+        });
+        let session = self.cache.session_mut(client);
+        session.buffers = stats;
+        session.show_wait(wait, self.now.mono_us);
     }
 
     /// Copies all of the reactor's stats to the cache, for INFO. Call with each sweep.

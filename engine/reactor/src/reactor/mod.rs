@@ -45,7 +45,7 @@ pub mod snapshot;
 use std::io;
 use std::time::Duration;
 
-use cache::{Cache, Incident};
+use cache::{Cache, Incident, WaitReason};
 use uring::{Chunk, Completion, Errno, Event, Ring, Socket, Token, Wait};
 
 use crate::connection::CloseReason;
@@ -53,7 +53,9 @@ use crate::pace::clock::Clock;
 use crate::reactor::clients::listeners::Listeners;
 pub use crate::reactor::clients::listeners::{Listener, Scope};
 use crate::reactor::clients::tls::Decrypted;
-use crate::reactor::clients::{accept, bursts, grants, input, lifecycle, stalls, timeouts, unsynced};
+use crate::reactor::clients::{
+    accept, bursts, grants, holders, input, lifecycle, progress, stalls, timeouts, unsynced,
+};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
 use crate::reactor::cores::{borrow, exchange, offer};
@@ -440,7 +442,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             self.core.budget.spent_ns() > BEHIND_BUDGETS * self.core.limits.budget_ns
         };
         self.core.mesh.broadcast_deferred(&mut self.core.cache);
-        if self.core.flight_waiters.needs_polling(&self.core.cache) {
+        if self.core.waiters.needs_polling(&self.core.cache) {
             resume::after_flights(&mut self.core);
         }
         // Commands that another core ran on our lent shards may have queued effects for our clients.
@@ -451,7 +453,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// Advances the work that spans ticks: jobs, a slow script, a loan, a snapshot.
     #[inline]
     fn resume_long_work(&mut self) {
-        if !self.core.jobs.is_empty() || self.core.wakes_seen != self.core.cache.wakes() {
+        if !self.core.jobs.is_empty() || self.core.cache.waits.has_due() {
             jobs::run(&mut self.core);
         }
         if self.core.cache.scripts.has_slow_script() | self.core.stopping {
@@ -480,7 +482,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     fn advance_snapshots(&mut self) {
         let was_loading = self.core.snapshot_input.is_some();
         let core = &mut self.core;
-        let is_awaited = core.pressure.waits_for_snapshot()
+        let is_awaited = core.cache.waits.held().contains(WaitReason::Snapshot)
             || core.snapshot_input.as_ref().is_some_and(|load| load.waits_for_snapshot(&core.cache));
         self.snapshot_more = core.saver.advance(&mut core.cache, core.now.mono_us, is_awaited) | core.advance_load();
         if was_loading {
@@ -520,6 +522,10 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if is_due || self.maintain_more || self.core.cache.pubsub.must_sweep() {
             periodic::begin_maintenance(&mut self.core);
             self.core.review_accounts();
+            if self.core.pressure.holders.is_due(&self.core.cache.accounts, self.core.now.mono_us) {
+                holders::survey(&mut self.core);
+                self.core.review_accounts();
+            }
             let sink = self.core.replication.sink.as_ref().filter(|_| self.core.cache.has_tiers());
             self.core.cache.replication.is_queue_long = sink.is_some_and(|it| it.is_long());
             self.maintain_more = self.core.cache.maintain();
@@ -620,7 +626,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             timeouts::enforce(core, ring, self.sweep_from as u32);
             self.sweep_from += 1;
         }
-        stalls::close_stalled(core, ring);
+        progress::restart_stuck(core);
+        stalls::close_stalled::<R>(core);
         core.report_held_commands();
         core.mesh.shrink_pool();
         ssd::maintain(core);

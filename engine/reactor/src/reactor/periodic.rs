@@ -139,4 +139,5 @@ fn needs_sweeps(core: &Core) -> bool {
         || core.loans.is_borrowing()
         || !(core.lingering.is_empty() && core.reserve.is_empty())
         || core.stopping
+        || core.progress.has_suspects()
 }

@@ -18,7 +18,7 @@ pub fn has_work(core: &Core) -> bool {
     !core.run_list.is_empty()
         || core.has_long_work()
         // A job may have woken others that ran earlier in this tick.
-        || core.wakes_seen != core.cache.wakes()
+        || core.cache.waits.has_due()
         || core.mesh.holds_messages()
         || core.mesh.is_backlogged()
         || core.loans.is_due()
@@ -40,8 +40,8 @@ pub fn us_max(core: &Core) -> u64 {
     limit(core.corks.next_due_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
     limit(core.mesh.next_delivery_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
     limit(core.loans.sleep_us_max());
-    if core.flight_waiters.needs_polling(&core.cache) {
-        limit(core.flight_waiters.sleep_us_max(&core.cache));
+    if core.waiters.needs_polling(&core.cache) {
+        limit(core.waiters.sleep_us_max(&core.cache));
     }
     sleep_us
 }

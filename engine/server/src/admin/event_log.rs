@@ -27,8 +27,14 @@ const KINDS: usize = Incident::ALL.len();
 
 /// Incidents that the cores have handed to the admin thread.
 // The lock is taken by the admin thread, and at most ten times per second by a core that has incidents.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct IncidentQueue(Arc<Mutex<[IncidentSummary; KINDS]>>);
+
+impl Default for IncidentQueue {
+    fn default() -> IncidentQueue {
+        IncidentQueue(Arc::new(Mutex::new(none())))
+    }
+}
 
 impl IncidentQueue {
     /// Moves a core's new incidents into the queue.
@@ -41,8 +47,12 @@ impl IncidentQueue {
     }
 
     fn take(&self) -> [IncidentSummary; KINDS] {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), none())
     }
+}
+
+fn none() -> [IncidentSummary; KINDS] {
+    std::array::from_fn(|_| IncidentSummary::default())
 }
 
 fn add(seen: &mut [IncidentSummary; KINDS], more: [IncidentSummary; KINDS]) {
@@ -55,10 +65,16 @@ fn add(seen: &mut [IncidentSummary; KINDS], more: [IncidentSummary; KINDS]) {
 }
 
 /// Incidents that are not logged yet, and when each kind was last logged.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Throttle {
     seen: [IncidentSummary; KINDS],
     logged_us: [Option<u64>; KINDS],
+}
+
+impl Default for Throttle {
+    fn default() -> Throttle {
+        Throttle { seen: none(), logged_us: [None; KINDS] }
+    }
 }
 
 impl Throttle {
@@ -138,13 +154,12 @@ impl EventLog {
 }
 
 fn log_incident(incident: Incident, IncidentSummary { count, example }: &IncidentSummary, settings: &Settings) {
-    let more = more(count - 1);
+    const SEE: &str = "see the accounts in INFO memory";
+    let (more, limit, policy) = (more(count - 1), settings.maxmemory >> 20, settings.maxmemory_policy.name());
+    let closed = |why: &str| warn!("closed {example}: {why}{more}");
     match incident {
         Incident::WrongPassword => warn!("wrong password from {example}{more}"),
-        Incident::MemoryFull => {
-            let (limit, policy) = (settings.maxmemory >> 20, settings.maxmemory_policy.name());
-            warn!("-OOM for a write: maxmemory is reached ({limit} MiB, {policy}){more}");
-        }
+        Incident::MemoryFull => warn!("-OOM for a write: maxmemory is reached ({limit} MiB, {policy}){more}"),
         Incident::QueueEvicted => warn!(
             "evicted a list, stream or sorted set: if it was a job queue, its jobs are lost; \
              for queues, set maxmemory-policy noeviction"
@@ -160,18 +175,21 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         Incident::Protected => {
             warn!("protected mode: refused {example} because no password is set; set requirepass{more}");
         }
-        Incident::OutputLimit => warn!("closed {example}: unsent replies exceed client-output-buffer-limit{more}"),
+        Incident::OutputLimit => closed("unsent replies exceed client-output-buffer-limit"),
+        Incident::OutputBuffersFull => {
+            closed(&format!("not reading, and the total output buffer limit is reached; {SEE}"))
+        }
+        Incident::LargestHolder => {
+            closed(&format!("it reads more slowly than its output grows, and held the most of a full account; {SEE}"))
+        }
+        Incident::StalledRequest => closed("its unfinished request held memory that other clients needed"),
         Incident::AcceptFailed => warn!("cannot accept a connection: {example}{more}"),
-        Incident::OutputBuffersFull => warn!(
-            "closed {example}: not reading, and the total output buffer limit is reached; \
-             see the accounts in INFO memory{more}"
-        ),
-        Incident::StalledRequest => {
-            warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
+        Incident::LostWakeUp => {
+            warn!("restarted a connection that was stuck with {example}; please report this bug{more}")
         }
         Incident::WritesWait => warn!("writes are waiting, because {}{more}", wait_reason(example)),
         Incident::BinaryMemcache => {
-            warn!("closed {example}: memcached's binary protocol is not served on this port; use memcached-port{more}")
+            closed("memcached's binary protocol is not served on this port; use memcached-port")
         }
         Incident::DiskOverloaded => warn!(
             "SSD tier: reads arrive faster than the disk serves them; reads that are queued too long become misses"
@@ -200,11 +218,9 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
                 "script {example} has been running for more than {threshold_ms} ms; use SCRIPT KILL to stop it{more}"
             );
         }
-        Incident::Tls => warn!("closed {example}: TLS is not supported on this port; use tls-port{more}"),
+        Incident::Tls => closed("TLS is not supported on this port; use tls-port"),
         Incident::TlsFailed => warn!("TLS error with {example}{more}"),
-        Incident::Unauthenticated => {
-            warn!("closed {example}: unauthenticated clients hold too much memory or too many slots{more}");
-        }
+        Incident::Unauthenticated => closed("unauthenticated clients hold too much memory or too many slots"),
     }
 }
 

@@ -80,14 +80,14 @@ fn sample(client: &mut Connection, account: Account) -> [usize; 3] {
 }
 
 /// The client library is not optimized in tests, and would take longer than the server.
-fn encode(words: &[&str]) -> Vec<u8> {
+pub fn encode(words: &[&str]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len());
     words.iter().for_each(|word| bytes.extend(["$", &word.len().to_string(), "\r\n", word, "\r\n"]));
     bytes.into_bytes()
 }
 
 /// Sends `count` commands in pipelines, without replies. `check` finds their errors in INFO.
-fn send(client: &mut Connection, count: usize, command: impl Fn(usize) -> Vec<u8>) {
+pub fn send(client: &mut Connection, count: usize, command: impl Fn(usize) -> Vec<u8>) {
     for from in (0..count).step_by(1000) {
         let mut requests = vec![encode(&["CLIENT", "REPLY", "OFF"])];
         requests.extend((from..count.min(from + 1000)).map(&command));
@@ -104,7 +104,7 @@ fn write_keys(client: &mut Connection, prefix: &str, bytes: usize) {
 
 /// A client that sends `bytes` as fast as the server takes them, and reads nothing. Its socket buffers are small.
 #[expect(clippy::disallowed_methods, reason = "the thread ends with its socket")]
-fn flood(server: &Server, bytes: Vec<u8>) -> UnixStream {
+pub fn flood(server: &Server, bytes: Vec<u8>) -> UnixStream {
     let stream = UnixStream::connect(server.unix_path()).unwrap();
     stream.set_read_timeout(Some(testkit::WAIT_TIMEOUT)).unwrap();
     let mut sender = stream.try_clone().unwrap();
@@ -546,7 +546,7 @@ fn uploads_beyond_the_bound_wait_and_are_all_stored() {
 }
 
 /// A full server whose accounts have bounds of 2 to 3 MiB.
-fn start_small() -> (Server, Connection) {
+pub fn start_small() -> (Server, Connection) {
     let server = Server::start(&["--maxmemory", "80mb"]);
     let mut client = server.client();
     write_keys(&mut client, "old", 80 << 20);

@@ -88,3 +88,23 @@ fn a_slow_target_delays_only_writes_to_the_key_and_a_lost_one_leaves_the_key() {
         exchange(&mut writer, b"", if confirms { b":1\r\n" } else { b":2\r\n" });
     }
 }
+
+#[test]
+fn keys_are_sent_once_even_if_they_expire_or_change_meanwhile() {
+    let (source, target) = (Server::start(&[]), Server::start(&[]));
+    let (mut client, mut other, mut mover) = (source.client(), target.client(), source.connect());
+    let request = format!("MIGRATE 127.0.0.1 {} \"\" 0 50000 KEYS a b c\r\n", target.port);
+    // The script does not name its key, so it is not held back.
+    let script = "EVAL redis.call('INCR','b') 0";
+    for (ttl_ms, change, reply, left) in [(3000, "PING", "+OK", 0), (900_000, script, "-ERR a key was changed", 1)] {
+        assert_eq!(["FLUSHALL", "CLIENT PAUSE 500000 WRITE"].map(|command| run(&mut other, command)), ["ok", "ok"]);
+        exchange(&mut mover, format!("MSET b 1 c 1\r\nSET a 1 PX {ttl_ms}\r\n{request}").as_bytes(), b"+OK\r\n+OK\r\n");
+        testkit::wait_for_field(&mut other, "blocked_clients", "1");
+        run(&mut client, change);
+        testkit::wait_until("the key expires", || left == 1 || run(&mut client, "EXISTS a") == "int(0)");
+        assert_eq!(run(&mut other, "CLIENT UNPAUSE"), "ok");
+        assert!(read_until(&mut mover, b"\r\n").starts_with(reply.as_bytes()));
+        assert_eq!([&mut client, &mut other].map(|it| query::<u32>(it, "EXISTS b c")), [left, 2]);
+    }
+    assert!(run(&mut other, "INFO commandstats").contains("cmdstat_restore:calls=6,"));
+}

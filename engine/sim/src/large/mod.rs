@@ -56,6 +56,12 @@ pub fn all_requests(server: &mut LargeServer) -> Vec<(ValueType, Request)> {
     all.filter(|(kind, request)| request.has_keys() != (*kind == ValueType::Keys)).collect()
 }
 
+/// The flags of a command, as COMMAND INFO has them.
+pub fn flags_of(server: &mut LargeServer, command: &str) -> Vec<String> {
+    let info = server.ask(&[b"COMMAND", b"INFO", command.as_bytes()]);
+    info.items()[0].items()[2].items().iter().filter_map(|flag| flag.as_str().map(str::to_owned)).collect()
+}
+
 /// True for the request that is known to run at once: a SET that compares digests on another core, which would cost
 /// every forwarded SET a test.
 pub fn runs_at_once(request: &Request, core_count: usize) -> bool {

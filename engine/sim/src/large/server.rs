@@ -1,9 +1,9 @@
 //! A server with large values, whose ticks are measured one by one.
 
-use cache::CacheSettings;
+use cache::{Account, CacheSettings, WaitReason, WaitReasons};
 use client::Value;
 use protocol::resp::reply::parse_reply;
-use reactor::{BUDGET_NS, Progress};
+use reactor::{BUDGET_NS, MemoryLoad, Progress, Share};
 use uring::Wait;
 
 use super::requests::{Request, Word};
@@ -41,6 +41,8 @@ pub struct LargeServer {
     value_type: Option<ValueType>,
     /// For each large value, its DUMP and what `fingerprint` says while it is unchanged.
     originals: Vec<(Vec<u8>, Value)>,
+    /// What clients have waited for.
+    waits: WaitReasons,
 }
 
 impl LargeServer {
@@ -55,7 +57,16 @@ impl LargeServer {
         let is_far = |name: &String| shards.owner(shards.slot(name.as_bytes())).index() == core_count - 1;
         let mut names = (0..).map(|number| format!("large:{number}")).filter(is_far);
         let keys = std::array::from_fn(|_| names.next().expect("every core has keys"));
-        let mut server = LargeServer { cores, time, meter, size, keys, value_type: None, originals: Vec::new() };
+        let mut server = LargeServer {
+            cores,
+            time,
+            meter,
+            size,
+            keys,
+            value_type: None,
+            originals: Vec::new(),
+            waits: WaitReasons::default(),
+        };
         server.exchange(SETUP_WIRE, &[]);
         server.cores[0].ring().connect(SETUP_WIRE);
         server
@@ -74,6 +85,65 @@ impl LargeServer {
     /// Like `measure`, for a pipeline.
     pub fn measure_all(&mut self, requests: &[Request], value_type: ValueType) -> Option<Measured> {
         self.prepare(value_type);
+        let input = self.encode(requests);
+        self.cores[0].ring().connect(MEASURED_WIRE);
+        let (costs, output) = self.exchange(MEASURED_WIRE, &input);
+        self.disconnect();
+        if output.starts_with(b"-") {
+            return None;
+        }
+        self.repair(value_type);
+        let (longest, total) = (costs.iter().copied().max()?, costs.iter().sum());
+        Some(Measured { request: requests.last()?.clone(), value_type, longest, total })
+    }
+
+    /// Runs requests while clients of another core fill an account. Returns true if one has had to wait for that
+    /// account.
+    pub fn waits_while_full(&mut self, account: Account, requests: &[Request], value_type: ValueType) -> bool {
+        self.prepare(value_type);
+        let (input, mut share) = (self.encode(requests), Share::default());
+        self.set_full(account, &mut share, true);
+        self.cores[0].ring().connect(MEASURED_WIRE);
+        self.waits = WaitReasons::default();
+        self.exchange(MEASURED_WIRE, &input);
+        let has_waited = WaitReason::of(account).is_some_and(|reason| self.waits.contains(reason));
+        self.set_full(account, &mut share, false);
+        self.disconnect();
+        self.repair(value_type);
+        has_waited
+    }
+
+    /// Reports the load of a further core, whose account is full or empty.
+    fn set_full(&mut self, account: Account, share: &mut Share, is_full: bool) {
+        let (core, mut load) = (self.cores[0].core(), MemoryLoad::default());
+        if is_full {
+            let bytes = core.cache.memory_limit() / 3;
+            load.accounts[account] = bytes;
+            match account {
+                Account::Requests => load.waiting_bytes = 1,
+                Account::Replies => load.largest_unread_bytes = 1 << 20,
+                Account::RemovedValues => load.referenced_bytes = bytes,
+                Account::Snapshot => load.snapshots = 1,
+                _ => {}
+            }
+        }
+        core.mesh.loads.exchange(share, load);
+        core.cache.primary_role.set_stream_usage(0, is_full && account == Account::Replication);
+        self.exchange(SETUP_WIRE, &[]);
+        let accounts = &self.cores[0].core().cache.accounts;
+        assert!(!is_full || accounts.is_full(account), "the cores have not noticed {account:?}");
+    }
+
+    fn disconnect(&mut self) {
+        self.cores[0].ring().hang_up(MEASURED_WIRE);
+        self.exchange(MEASURED_WIRE, &[]);
+        if !self.cores[0].ring().is_receiving(SETUP_WIRE) {
+            // CLIENT KILL has closed it.
+            self.cores[0].ring().connect(SETUP_WIRE);
+        }
+    }
+
+    fn encode(&self, requests: &[Request]) -> Vec<u8> {
         let mut input = Vec::new();
         for request in requests {
             let words = request.words.iter().map(|word| match word {
@@ -84,20 +154,7 @@ impl LargeServer {
             });
             client::encode(words, &mut input);
         }
-        self.cores[0].ring().connect(MEASURED_WIRE);
-        let (costs, output) = self.exchange(MEASURED_WIRE, &input);
-        self.cores[0].ring().hang_up(MEASURED_WIRE);
-        self.exchange(MEASURED_WIRE, &[]);
-        if !self.cores[0].ring().is_receiving(SETUP_WIRE) {
-            // CLIENT KILL has closed it.
-            self.cores[0].ring().connect(SETUP_WIRE);
-        }
-        if output.starts_with(b"-") {
-            return None;
-        }
-        self.repair(value_type);
-        let (longest, total) = (costs.iter().copied().max()?, costs.iter().sum());
-        Some(Measured { request: requests.last()?.clone(), value_type, longest, total })
+        input
     }
 
     /// Runs a request that is not measured.
@@ -177,6 +234,11 @@ impl LargeServer {
                 item::work::count_bytes(core.ring().unsent_copied_bytes());
                 costs.push((self.meter.read)() - before);
                 core.ring().complete_sends();
+            }
+            let connections = &mut self.cores[0].core().connections;
+            for index in connections.slots() {
+                let wait = connections.at(index).and_then(|connection| reactor::wait_of(connection, false));
+                wait.into_iter().for_each(|wait| _ = self.waits.set(wait.reason, true));
             }
             is_busy |= self.cores.iter().any(PromptCore::is_ready);
             idle_ms = if is_busy { 0 } else { idle_ms + 1 };

@@ -122,6 +122,7 @@ impl Server {
         };
         let cache = Cache::new(options).map_err(|error| error.to_string())?;
         let mut core = Core::new(cache, SimSettings::generous().connection_limits(), Mesh::single_core());
+        core.progress.is_fatal = true;
         core.cache.begin_tick(now);
         let client = core.cache.connect(ClientOrigin::default(), now);
         let manifest = if settings.appendonly { Some(aof::open(Default::default(), settings)?.0) } else { None };

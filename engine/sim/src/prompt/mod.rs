@@ -79,7 +79,8 @@ pub fn cores_on(host: Host, ports: Vec<MeshPort>, settings: &CacheSettings, time
             [(RESP_LISTENER, Protocol::Resp), (MEMCACHED_LISTENER, Protocol::Memcache)].map(|(socket, protocol)| {
                 Listener { socket, address: "127.0.0.1:6379".to_owned(), protocol, scope: Scope::Own }
             });
-        let core = Core::new(cache, terms.connection_limits(), mesh);
+        let mut core = Core::new(cache, terms.connection_limits(), mesh);
+        core.progress.is_fatal = true;
         Reactor::new(PromptRing::default(), SimClock(time.clone()), core, listeners.into())
     });
     cores.collect()

@@ -74,7 +74,7 @@ impl SimulatedCore {
     /// True if it has nothing in flight for any client; background disk I/O may continue.
     pub fn is_idle_for_clients(&mut self) -> bool {
         let node = self.node();
-        !node.cache.shards.is_lent() && node.mesh.is_quiescent() && node.disk_waiters.is_empty() && node.loans.is_idle()
+        !node.cache.shards.is_lent() && node.mesh.is_quiescent() && node.waiters.have_all_run() && node.loans.is_idle()
     }
 
     /// Formats its state for a failure message.
@@ -102,7 +102,7 @@ impl SimulatedCore {
              loans at rest {}, connections {}, charged {}, jobs {}, run list {}{connections}",
             node.cache.shards.is_lent(),
             node.is_quiescent(),
-            !node.disk_waiters.is_empty(),
+            !node.waiters.have_all_run(),
             node.disk.is_idle(),
             node.loans.is_idle(),
             node.connections.len(),

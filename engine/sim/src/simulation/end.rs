@@ -209,7 +209,7 @@ impl Simulation {
         for (number, core) in self.cores.iter_mut().enumerate() {
             let node = core.node();
             let (holdings, parked, charged) =
-                (node.cache.client_resources(), node.parked.len(), node.buffers.charged_bytes);
+                (node.cache.client_resources(), node.waiting.entry_count(), node.buffers.charged_bytes);
             if holdings != ClientResources::default() || parked != 0 {
                 let shown = core.shown();
                 return Err(format!("core {number} leaked client state: {holdings:?}, {parked} parked: {shown}"));

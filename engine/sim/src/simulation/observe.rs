@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use reactor::{COMMANDS_PER_TICK_MAX, State};
+use reactor::{COMMANDS_PER_TICK_MAX, Connection, State};
 use uring::Socket;
 
 use super::Simulation;
 use super::core::SimulatedCore;
+use crate::checker::Checker;
 use crate::conversation::{Conversation, FinalReply};
+use crate::coverage::Coverage;
 use crate::history::Moment;
 use crate::network::{Link, LinkId};
 use crate::trace;
@@ -18,18 +20,12 @@ const DRAIN_US_MAX: u64 = 5_000_000;
 impl Simulation {
     /// Reads what the server has encoded in this tick, sent or not, and notices the connections that it closes.
     pub(super) fn observe(&mut self, core: usize, turn: Moment) -> Result<(), String> {
-        let is_alone = self.cores.len() == 1;
         let parked_then = self.parked();
         self.read_encoded(core)?;
         let parked = self.parked();
-        let closing = self.closing_sockets();
-        let open = self.cores.iter_mut().map(|core| core.node().connections.len()).sum::<usize>();
-        let lingering = self.cores.iter_mut().map(|core| core.node().lingering.len()).sum::<usize>();
-        let connection_count = (open - lingering).max(if is_alone { 0 } else { self.loads.total() });
-        // A connection that began lingering in this tick still counted when new ones arrived.
-        let most = connection_count.max(self.connection_count).max(open.saturating_sub(self.lingering_count));
-        let is_full = most >= self.terms.clients_max;
-        (self.connection_count, self.lingering_count) = (connection_count, lingering);
+        let closing = self.sockets_where(|connection| connection.state == State::Closing);
+        let broken = self.sockets_where(|connection| connection.is_broken && connection.state != State::Closing);
+        let is_full = self.count_connections() >= self.terms.clients_max;
         let now_us = self.time.us();
         let mut unexplained = Vec::new();
         for client in &mut self.clients {
@@ -65,6 +61,10 @@ impl Simulation {
             self.summary.digest = digest(self.summary.digest, &link.stream[parsed..]);
             self.summary.reply_bytes += (link.stream.len() - parsed) as u64;
             let is_closing = link.socket.is_some_and(|socket| closing.contains(&socket));
+            if link.socket.is_some_and(|socket| broken.contains(&socket)) {
+                note_broken(conversation, link, &mut self.checker, &mut self.summary.seen)?;
+                continue;
+            }
             if !link.server_closed && !is_closing {
                 continue;
             }
@@ -82,10 +82,21 @@ impl Simulation {
             if !is_drained && !has_left && !may_close(conversation, link) {
                 unexplained.push(conversation.link);
             }
-            conversation.die(link, &mut self.checker, &mut self.summary.seen);
+            conversation.die(link.delivered, &mut self.checker, &mut self.summary.seen);
             self.checker.left(conversation.link.0);
         }
         self.explain(core, &unexplained)
+    }
+
+    /// The most connections that the server may have counted in this tick.
+    fn count_connections(&mut self) -> usize {
+        let open = self.cores.iter_mut().map(|core| core.node().connections.len()).sum::<usize>();
+        let lingering = self.cores.iter_mut().map(|core| core.node().lingering.len()).sum::<usize>();
+        let connection_count = (open - lingering).max(if self.cores.len() == 1 { 0 } else { self.loads.total() });
+        // A connection that began lingering in this tick still counted when new ones arrived.
+        let most = connection_count.max(self.connection_count).max(open.saturating_sub(self.lingering_count));
+        (self.connection_count, self.lingering_count) = (connection_count, lingering);
+        most
     }
 
     /// Connections with a blocked command.
@@ -131,8 +142,10 @@ impl Simulation {
         for slot in 0..slots {
             let Some(connection) = core.reactor.core().connections.at(slot) else { continue };
             self.summary.seen.long_commands += u64::from(connection.replies.is_waiting());
+            self.summary.seen.long_replies +=
+                u64::from(connection.replies.pieces().is_some_and(|it| it.due(false).is_some()));
             let (socket, is_parked, client) = (connection.transport.socket(), connection.is_parked, connection.client);
-            if connection.state == State::Closing {
+            if connection.state == State::Closing || connection.is_broken {
                 core.parked.extend(network.of_socket(socket).filter(|_| is_parked));
                 continue;
             }
@@ -157,15 +170,15 @@ impl Simulation {
         Ok(())
     }
 
-    fn closing_sockets(&mut self) -> Vec<Socket> {
+    fn sockets_where(&mut self, is_it: impl Fn(&Connection) -> bool) -> Vec<Socket> {
         let of_core = |core: &mut SimulatedCore| -> Vec<Socket> {
             let node = core.node();
             let slots = u32::try_from(node.connections.slot_count()).expect("few slots");
-            let closing = |slot| {
+            let socket_of = |slot| {
                 let connection = node.connections.at(slot)?;
-                (connection.state == State::Closing).then_some(connection.transport.socket())
+                is_it(connection).then_some(connection.transport.socket())
             };
-            (0..slots).filter_map(closing).collect()
+            (0..slots).filter_map(socket_of).collect()
         };
         self.cores.iter_mut().flat_map(of_core).collect()
     }
@@ -192,4 +205,14 @@ fn digest(from: u64, bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .fold(from ^ 0xcbf2_9ce4_8422_2325, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// Handles a connection that can get no more replies. Whatever its client has sent may still run.
+fn note_broken(it: &mut Conversation, link: &Link, checker: &mut Checker, seen: &mut Coverage) -> Result<(), String> {
+    if !link.client_reset {
+        return Err(format!("link {} counts as broken without a reset", it.link.0));
+    }
+    seen.broken_with_requests += u64::from(it.owed > 0);
+    it.die(u64::MAX, checker, seen);
+    Ok(())
 }

@@ -19,12 +19,18 @@ const SET_KEYS: u32 = 2;
 const SORTED_KEYS: u32 = 2;
 /// Shared keys per database that hold lists.
 const LIST_KEYS: u32 = 3;
+/// The elements of the long list.
+const LONG_ELEMENT_COUNT: usize = 48;
+const LONG_ELEMENT_BYTES: std::ops::Range<usize> = 3_900..4_300;
 /// Timeouts of blocking commands, in milliseconds; 0 is none.
 const TIMEOUT_MS: [u32; 5] = [0, 1, 5, 50, 5_000];
 
 impl Workload {
     /// Generates a command on a collection of any type.
     pub(super) fn with_hash(&mut self, rng: &mut StdRng, behavior: &Behavior) -> Command {
+        if behavior.large_values && rng.random_bool(0.05) {
+            return self.with_long_list(rng);
+        }
         match rng.random_range(0..12) {
             10.. => return self.with_stream(rng, behavior),
             0..2 => return self.with_set(rng),
@@ -114,6 +120,21 @@ impl Workload {
             _ => CollectionOp::Card,
         };
         Command::One(key, KeyOp::Hash(touch))
+    }
+
+    /// A command on a list whose elements take several chunks of a long reply. Its clients change it while it is sent.
+    fn with_long_list(&mut self, rng: &mut StdRng) -> Command {
+        let key = Key { db: self.db, name: Bytes::from_static(b"long") };
+        let on_list = |op| Command::One(key.clone(), KeyOp::Hash(op));
+        if rng.random_bool(0.4) {
+            let bytes = rng.random_range(LONG_ELEMENT_BYTES);
+            let values = (0..LONG_ELEMENT_COUNT).map(|_| self.value_of(bytes)).collect();
+            self.script.push_back(Command::One(key.clone(), KeyOp::Delete));
+            self.script.push_back(on_list(CollectionOp::Push(true, values)));
+        }
+        self.script.push_back(on_list(CollectionOp::Range(0, -1)));
+        self.script.push_back(on_list(CollectionOp::SetAt(-1, field(rng))));
+        on_list(CollectionOp::Pop(false))
     }
 
     fn with_whole(&mut self, rng: &mut StdRng, key: Key) -> Command {

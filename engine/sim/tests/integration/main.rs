@@ -6,3 +6,4 @@ mod order;
 mod regressions;
 mod seeds;
 mod sleep;
+mod waits;

@@ -56,5 +56,5 @@ pub(crate) fn set(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Resu
     };
     view.classes.with(prefix, bound_ms).map_err(|why| CommandError::new(format!("ERR {why}")))?;
     let change = ClassChange::new(prefix, bound_ms, cache.now.mono_us);
-    Ok(Outcome::Job(Box::new(Job::class_change(change))))
+    Ok(Outcome::Job(Box::new(Job::event(change))))
 }

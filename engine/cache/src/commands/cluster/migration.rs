@@ -449,7 +449,7 @@ pub(crate) fn setslot(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
             if state.owns(moving) && to != state.own {
                 departing.insert(moving);
                 if state.slots().all(|slot| departing.contains(&slot)) {
-                    return Ok(Outcome::Job(Box::new(Job::draining(cache.now.mono_us))));
+                    return Ok(Outcome::Job(Box::new(Job::event(views::DrainWait { began_us: cache.now.mono_us }))));
                 }
             }
         }

@@ -573,7 +573,7 @@ pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Re
         return Err(CommandError::text("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
     views::begin_reset(cache);
-    Ok(Outcome::Job(Box::new(Job::resetting(cache.now.mono_us))))
+    Ok(Outcome::Job(Box::new(Job::event(views::ResetWait { began_us: cache.now.mono_us }))))
 }
 
 pub(crate) const READONLY: Spec = Spec {

@@ -10,7 +10,7 @@ use crate::acl::UserChange;
 use crate::cluster::ClusterState;
 use crate::commands::cluster::CLUSTER;
 use crate::commands::server::pinion::SUBCOMMAND;
-use crate::dispatch::{Cache, Call, CommandError, Effect, Job, Outcome};
+use crate::dispatch::{Cache, Call, CommandError, Effect, Job, Outcome, access};
 use crate::spec::{Command, Spec, flag};
 use crate::text::number;
 
@@ -246,7 +246,7 @@ pub(crate) fn rotate_secret(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_
     cluster_state(cache)?;
     let change = UserChange::new(cache.acl.shared.clone(), None);
     cache.effects.push(Effect::ChangeUsers(change.clone()));
-    Ok(Outcome::Job(Box::new(Job::user_change(call.command, change))))
+    Ok(Outcome::Job(Box::new(Job::event(access::UserChangeWait(call.command, change)))))
 }
 
 pub(crate) const PINION_INVITE: Spec = Spec {

@@ -62,7 +62,9 @@ pub(crate) const CLIENT_SETNAME: Spec = Spec {
 
 pub(crate) fn setname(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let name = check_name(call.arg(2), "Client names")?;
+    cache.check_name_room(name.as_bytes())?;
     cache.clients.get_mut(call.client).set_name(name);
+    cache.clients.recount(call.client);
     reply.ok();
     Ok(())
 }
@@ -78,6 +80,7 @@ pub(crate) const CLIENT_SETINFO: Spec = Spec {
 
 pub(crate) fn setinfo(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (option, value) = (call.arg(2), call.arg(3));
+    cache.check_name_room(value)?;
     let session = cache.clients.get_mut(call.client);
     if option.eq_ignore_ascii_case(b"lib-name") {
         session.set_library_name(check_name(value, "lib-name")?);
@@ -87,6 +90,7 @@ pub(crate) fn setinfo(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         let option = String::from_utf8_lossy(option);
         return Err(CommandError::new(format!("ERR Unrecognized option '{option}'")));
     }
+    cache.clients.recount(call.client);
     reply.ok();
     Ok(())
 }
@@ -133,7 +137,7 @@ impl Page {
         let mut page = Page { text: String::new(), lines: Vec::new(), is_last: to >= cache.clients.index_bound() };
         for session in cache.clients.in_range([from, to]).filter(|session| filter.matches(session, cache.now)) {
             let start = page.text.len();
-            page.text.extend([&session.line(cache.now), "\n"]);
+            page.text.extend([&session.line(cache.now), &session.wait_fields(cache.now), "\n"]);
             page.lines.push((session.id(), start..page.text.len()));
         }
         page

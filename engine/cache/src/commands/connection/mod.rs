@@ -126,6 +126,7 @@ pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
     session.set_version(Version::Resp2);
     session.set_mode(mode::SILENT | mode::SKIPPED | mode::NO_TOUCH, false);
     (session.reads_replicas, session.is_peer) = (false, false);
+    cache.clients.recount(call.client);
     reply.set_version(Version::Resp2);
     reply.simple("RESET");
 }
@@ -186,10 +187,12 @@ pub(crate) fn hello(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
              same time",
         ));
     }
-    let session = cache.clients.get_mut(call.client);
     if let Some(name) = options.name {
-        session.set_name(check_name(name, "Client names")?);
+        cache.check_name_room(name)?;
+        cache.clients.get_mut(call.client).set_name(check_name(name, "Client names")?);
+        cache.clients.recount(call.client);
     }
+    let session = cache.clients.get_mut(call.client);
     if let Some(version) = version {
         if version != session.version() {
             cache.effects.translate_pushes(call.client, version);

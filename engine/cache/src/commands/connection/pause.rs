@@ -3,7 +3,7 @@
 use protocol::Reply;
 
 use crate::commands::connection::client::SUBCOMMAND;
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, WaitTarget, proxy};
+use crate::dispatch::{AckWait, Cache, Call, CommandError, Job, Outcome, WaitTarget, proxy};
 use crate::spec::{Spec, category, flag};
 use crate::text::number;
 
@@ -25,7 +25,8 @@ pub(crate) fn pause(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         _ => return Err(CommandError::text("ERR CLIENT PAUSE mode must be WRITE or ALL")),
     };
     let until_us = deadline_us(cache, call.arg(2))?;
-    cache.gather_ok(call.command, reply, move |cache| cache.pause(until_us, all))
+    let client_id = cache.clients.acting_id(call.client);
+    cache.gather_ok(call.command, reply, move |cache| cache.pause(until_us, all, client_id))
 }
 
 pub(crate) const CLIENT_UNPAUSE: Spec = Spec {
@@ -68,7 +69,10 @@ pub(crate) fn wait(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     }
     let has_timeout = until_us > cache.now.mono_us;
     let replicas = usize::try_from(replicas).unwrap_or(0);
-    Ok(Outcome::Job(Box::new(Job::wait(WaitTarget::Replicas(replicas), has_timeout.then_some(until_us)))))
+    Ok(Outcome::Job(Box::new(Job::event(AckWait::new(
+        WaitTarget::Replicas(replicas),
+        has_timeout.then_some(until_us),
+    )))))
 }
 
 /// Converts a timeout in milliseconds to a deadline in monotonic microseconds.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::{Arg, Reply, Version};
 
 use crate::commands::connection::client::SUBCOMMAND;
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, tracking};
+use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, SyncJob, tracking};
 use crate::session::{Caching, ClientTracking, TrackingMode};
 use crate::spec::{Spec, flag};
 use crate::text::number;
@@ -64,6 +64,9 @@ impl Options {
     }
 }
 
+/// Options up to this size are never refused for lack of memory.
+const EXEMPT_BYTES: usize = 1024;
+
 pub(crate) const CLIENT_TRACKING: Spec = Spec {
     name: "client|tracking",
     arity: -3,
@@ -106,14 +109,17 @@ pub(crate) fn tracking(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         }
     }
     let known = before.map(|state| state.prefixes.clone()).unwrap_or_default();
-    check_prefixes(&known, &options.prefixes)?;
-    let mut prefixes = [known, options.prefixes].concat();
+    let mut prefixes = [&known[..], &options.prefixes].concat();
     if scope == TrackingMode::Broadcast && prefixes.is_empty() {
         prefixes.push(Bytes::new());
     }
     let Options { redirect, is_noloop, .. } = options;
     let state =
         ClientTracking { scope, is_noloop, redirect, is_redirect_broken: false, prefixes, caching: Caching::default() };
+    if state.held_bytes() > EXEMPT_BYTES {
+        cache.check_subscription_room(state.held_bytes() - before.map_or(0, ClientTracking::held_bytes))?;
+    }
+    check_prefixes(&known, &options.prefixes)?;
     Ok(tracking::enable(cache, call.client, call.command, state))
 }
 
@@ -143,7 +149,7 @@ pub(crate) fn sync(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Res
     }
     // With a lease now, no other node has acknowledged a write to a slot that this one takes for its own.
     cache.cluster.check_leased().map_err(|error| error.into_error(&cache.cluster, &cache.settings, false))?;
-    Ok(Outcome::Job(Box::new(Job::sync(wants_classes))))
+    Ok(Outcome::Job(Box::new(Job::event(SyncJob { round: None, wants_classes }))))
 }
 
 /// Rejects overlapping prefixes: a key may match at most one prefix per client.

@@ -95,7 +95,7 @@ pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     cache.shards.clear_all();
     views::note_flush(cache);
     if let Some(wait) = cache.save_after_flush(Protocol::Resp, None) {
-        return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
+        return Ok(Outcome::Job(Box::new(Job::event(wait))));
     }
     reply.ok();
     Ok(Outcome::Done)

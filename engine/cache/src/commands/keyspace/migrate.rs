@@ -2,16 +2,20 @@
 //!
 //! It runs in steps: writes to its keys wait, other clients are served, and a thread of the server talks to the target.
 //!
-//! Invariant: a key is removed only if the target has confirmed the value that it has now.
+//! Invariants
+//! - The keys are sent once, however often the handler runs.
+//! - A key is removed only if the target has confirmed the value that it has now.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyspace::{Change, Source, rdb};
+use keyspace::{Change, Shared, Source, rdb};
+use l1::Item;
 use protocol::{Reply, Version};
 
+use crate::dispatch::steps::Computed;
 use crate::dispatch::{Cache, Call, CommandError};
-use crate::outgoing::Pipeline;
+use crate::outgoing::{Pipeline, Replies};
 use crate::spec::{ACCESS_TAKE, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -82,18 +86,42 @@ impl<'a> Options<'a> {
     }
 }
 
+/// The keys that are on their way to the target.
+struct Sent {
+    /// Each name, with its large value or its payload.
+    keys: Vec<(Box<[u8]>, Shared)>,
+    /// The time for which the payloads were written, in Unix milliseconds.
+    unix_ms: u64,
+    replies: Replies,
+}
+
+impl Computed for Sent {
+    fn is_pending(&self) -> bool {
+        self.replies.get().is_none()
+    }
+}
+
+/// The payload of RESTORE, or an empty one for a large value. `None` if all fields of a hash have expired.
+fn small_payload(item: &Item<'_>, now_ms: u64) -> Option<Vec<u8>> {
+    let mut payload = Vec::new();
+    if Source::of_large(item).is_none() {
+        let version = rdb::write(item, now_ms, &mut payload)?;
+        rdb::append_footer(&mut payload, version);
+    }
+    Some(payload)
+}
+
 pub(crate) fn migrate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (Options { copies, replaces, names, mut pipeline }, now_ms) = (Options::parse(call)?, cache.now.unix_ms);
+    if let Some(sent) = cache.steps(call).take_performed() {
+        return finish(cache, call, sent, copies).map(|()| reply.ok());
+    }
     let restore: &[u8] = if cache.is_clustered() { b"RESTORE-ASKING" } else { b"RESTORE" };
     let (mut found, mut frames, mut bytes) = (Vec::new(), Vec::new(), 0);
     for name in names {
-        let (key, mut payload) = (cache.key_of(call, name)?, Vec::new());
+        let key = cache.key_of(call, name)?;
         let Some(item) = cache.shards.peek(&key) else { continue };
-        let large = Source::of_large(&item);
-        if large.is_none() {
-            let Some(version) = rdb::write(&item, now_ms, &mut payload) else { continue };
-            rdb::append_footer(&mut payload, version);
-        }
+        let (large, Some(payload)) = (Source::of_large(&item), small_payload(&item, now_ms)) else { continue };
         bytes += payload.len() + large.map_or(0, |value| value.size().1);
         if bytes > cache.value_bytes_max() && !found.is_empty() {
             return Err(CommandError::text("ERR the values are too large for one MIGRATE; name fewer keys at a time"));
@@ -104,7 +132,7 @@ pub(crate) fn migrate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         let more: [&[u8]; 5] = [b"REPLACE", b"IDLETIME", flags.as_bytes(), b"IDLETIME", b"0"];
         let more = &more[usize::from(!replaces)..if flags == "0" { 1 } else { 5 }];
         let head = encode(Some(4 + more.len()), &[restore, key.bytes, ttl_ms.to_string().as_bytes()]);
-        frames.push((head, large.is_some(), [&b"\r\n"[..], &encode(None, more)].concat()));
+        frames.push((head, [&b"\r\n"[..], &encode(None, more)].concat()));
         found.push((key, large, payload));
     }
     if found.is_empty() {
@@ -115,23 +143,42 @@ pub(crate) fn migrate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         return Err(CommandError::text("ERR MIGRATE cannot run in a script or transaction; send it by itself"));
     };
     let sources = Vec::from_iter(found.iter().map(|(_, large, payload)| large.unwrap_or(Source::Bytes(payload))));
-    let replies = cache.steps(call).compute(&sources, usize::MAX, move |sources, stepper| {
-        for ((head, is_large, tail), value) in frames.into_iter().zip(sources) {
-            let parts = if is_large { rdb::dump_large(*value, now_ms, stepper) } else { vec![value.bytes().to_vec()] };
+    let are_large = Vec::from_iter(found.iter().map(|(_, large, _)| large.is_some()));
+    let payloads = cache.steps(call).compute(&sources, usize::MAX, move |sources, stepper| {
+        let payload_of = |(value, is_large): (&Source<'_>, bool)| {
             stepper.visit(value.bytes().len());
-            let length = format!("${}\r\n", parts.iter().map(Vec::len).sum::<usize>());
-            pipeline.requests.push([head, length.into()].into_iter().chain(parts).chain([tail]).collect());
-        }
-        let replies = Arc::clone(&pipeline.replies);
-        if !stepper.is_at_once() {
-            send(pipeline);
-        }
-        replies
+            if is_large { rdb::dump_large(*value, now_ms, stepper) } else { vec![value.bytes().to_vec()] }
+        };
+        Vec::from_iter(sources.iter().zip(are_large).map(payload_of))
     })?;
-    let replies = replies.get().ok_or(CommandError::text("TRYAGAIN the keys kept changing during MIGRATE"))?;
-    let moved = found.iter().zip(replies).filter(|(_, reply)| reply.is_ok() && !copies);
-    for key in Vec::from_iter(moved.map(|((key, ..), _)| *key)) {
-        cache.commit(Change::Remove { key })?;
+    for ((head, tail), parts) in frames.into_iter().zip(payloads) {
+        let length = format!("${}\r\n", parts.iter().map(Vec::len).sum::<usize>());
+        pipeline.requests.push([head, length.into()].into_iter().chain(parts).chain([tail]).collect());
     }
-    replies.iter().try_for_each(Result::clone).map(|()| reply.ok()).map_err(CommandError::new)
+    let keys = found.iter().zip(&sources).map(|((key, ..), value)| (key.bytes.into(), value.share())).collect();
+    let sent = Sent { keys, unix_ms: now_ms, replies: Arc::clone(&pipeline.replies) };
+    send(pipeline);
+    Err(cache.steps(call).perform_once(sent))
+}
+
+/// Removes the keys that the target has confirmed. One that has expired meanwhile counts as moved.
+fn finish(cache: &mut Cache, call: &Call<'_>, sent: Sent, copies: bool) -> Result<(), CommandError> {
+    const CHANGED: &str = "ERR a key was changed during MIGRATE, so it stays here; the target has its earlier value";
+    let (replies, mut has_changed) = (sent.replies.get().expect("the handler runs once the replies are there"), false);
+    for (number, (name, value)) in sent.keys.into_iter().enumerate() {
+        let key = cache.shards.key_of(call.keyspace, &name);
+        let is_same = |item: Item<'_>| {
+            let payload = small_payload(&item, sent.unix_ms).unwrap_or_default();
+            value.is_same(Source::of_large(&item).unwrap_or(Source::Bytes(&payload)))
+        };
+        let is_moved = !copies && replies.get(number).is_some_and(Result::is_ok);
+        let is_same = is_moved.then(|| cache.shards.peek(&key).map(is_same)).flatten();
+        cache.long.free_object_later(value.release());
+        has_changed |= is_same == Some(false);
+        if is_same == Some(true) {
+            cache.commit(Change::Remove { key })?;
+        }
+    }
+    replies.iter().try_for_each(Result::clone).map_err(CommandError::new)?;
+    if has_changed { Err(CommandError::text(CHANGED)) } else { Ok(()) }
 }

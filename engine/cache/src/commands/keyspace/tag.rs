@@ -75,7 +75,7 @@ pub(crate) fn invalidate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
     match cache.cluster.membership.as_ref().filter(|_| !cache.is_replicated(call)) {
         None => reply.ok(),
         Some(it) if cache.clients.get(call.client).is_peer => reply.integer(it.cluster_state.view.epoch() as i64),
-        Some(_) => return Ok(Outcome::Job(Box::new(Job::everywhere(ClusterWide::begin(cache, call))))),
+        Some(_) => return Ok(Outcome::Job(Box::new(Job::event(ClusterWide::begin(cache, call))))),
     }
     Ok(Outcome::Done)
 }

@@ -184,7 +184,7 @@ pub(super) fn pop(
     let Some(values) = dataset.elements_to_change(key, Type::List)? else { return Ok(false) };
     let (len, indexes) = (values.len(0), side.indexes(count, values.len(0)));
     begin(reply, indexes.len());
-    let (popped, cost) = (indexes.clone(), Cost { removes: true, ..Cost::of(indexes.len()) });
+    let (popped, cost) = (indexes.clone(), Cost::of(indexes.len()));
     reply_in_steps(reply, &[Source::Ranks(values)], cost, move |sources, out| {
         write_values(sources[0].elements(), popped.clone(), side == Side::Right, out)
     })?;

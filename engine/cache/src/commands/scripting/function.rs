@@ -158,7 +158,7 @@ pub(crate) fn load(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
 /// # Errors
 /// A one-line message if the code is not a valid library.
 pub fn load_functions(cache: &mut Cache, code: &[u8]) -> Result<(), String> {
-    let library = read_library(cache, code, |_| false).map_err(|error| error.0.into_owned())?;
+    let library = read_library(cache, code, |_| false).map_err(|error| error.as_str().to_owned())?;
     cache.scripts.script_cache.add_libraries(vec![library], true, false)
 }
 

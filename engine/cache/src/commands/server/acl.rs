@@ -65,7 +65,7 @@ fn change(cache: &mut Cache, call: &Call<'_>, edit: UserEdit, reply: &mut Reply<
         let change = UserChange::new(cache.acl.shared.clone(), Some(edit));
         access::begin_change(cache, client);
         cache.effects.push(Effect::ChangeUsers(change.clone()));
-        return Ok(Outcome::Job(Box::new(Job::user_change(command, change))));
+        return Ok(Outcome::Job(Box::new(Job::event(access::UserChangeWait(command, change)))));
     }
     let deleted = cache.acl.shared.edit(&edit).map_err(CommandError::new)?;
     access::begin_change(cache, client);

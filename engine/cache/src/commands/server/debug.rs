@@ -360,7 +360,7 @@ fn reload(cache: &mut Cache, call: &Call<'_>) -> Result<(), CommandError> {
 /// Replaces all data with the contents of the AOF.
 fn load_aof(cache: &Cache) -> Result<Outcome, CommandError> {
     let reload = if cache.settings.appendonly { cache.saves.reload() } else { None };
-    reload.map(|reload| Outcome::Job(Box::new(Job::reloading(reload)))).ok_or(AOF_DISABLED)
+    reload.map(|reload| Outcome::Job(Box::new(Job::event(reload)))).ok_or(AOF_DISABLED)
 }
 
 fn stringmatch(cache: &Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {

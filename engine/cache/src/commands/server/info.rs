@@ -17,10 +17,10 @@ use crate::commands::cluster;
 use crate::dispatch::{Cache, Call, CommandError, Outcome, hotkeys};
 use crate::session::SubscriptionKind;
 use crate::spec::{Spec, category, flag};
-use crate::stats::Cause;
 use crate::stats::{
-    CommandReport, CoreReport, DatabaseReport, INFO_FIELDS, PINION_VERSION, Placement, REDIS_VERSION, Report,
+    Cause, CommandReport, CoreReport, DatabaseReport, INFO_FIELDS, PINION_VERSION, Placement, REDIS_VERSION, Report,
 };
+use crate::wait::WaitReason;
 
 /// Writes a section's fields, from the merged report and from the core that received the command.
 type Print = fn(&Cache, &Report, &mut String) -> fmt::Result;
@@ -232,8 +232,10 @@ fn tls(cache: &Cache, _: &Report, text: &mut String) -> fmt::Result {
     certificates.try_for_each(|(role, seconds)| write!(text, "tls_{role}_cert_expires_in_seconds:{seconds}\r\n"))
 }
 
-fn clients(_: &Cache, _: &Report, text: &mut String) -> fmt::Result {
+fn clients(_: &Cache, report: &Report, text: &mut String) -> fmt::Result {
+    let counts = WaitReason::ALL.map(|reason| format!("{}={}", reason.name(), report.waiting_clients[reason as usize]));
     fields!(text, "cluster_connections": 0);
+    fields!(text, "pinion_waiting_clients": counts.join(","));
     Ok(())
 }
 

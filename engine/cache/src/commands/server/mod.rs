@@ -26,7 +26,7 @@ pub(crate) mod status;
 use protocol::Reply;
 
 use crate::commands::connection::pause::deadline_us;
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, WaitTarget, proxy};
+use crate::dispatch::{AckWait, Cache, Call, CommandError, Job, Outcome, SaveWait, WaitTarget, proxy};
 use crate::spec::{Spec, category, flag};
 use crate::stats::PINION_VERSION;
 use crate::text::number;
@@ -117,7 +117,7 @@ pub(crate) fn waitaof(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> 
     }
     let has_timeout = until_us > cache.now.mono_us;
     let wanted = WaitTarget::Files([local as usize, replicas]);
-    Ok(Outcome::Job(Box::new(Job::wait(wanted, has_timeout.then_some(until_us)))))
+    Ok(Outcome::Job(Box::new(Job::event(AckWait::new(wanted, has_timeout.then_some(until_us))))))
 }
 
 pub(crate) const SAVE: Spec = Spec {
@@ -131,7 +131,7 @@ pub(crate) const SAVE: Spec = Spec {
 
 pub(crate) fn save(cache: &mut Cache, _: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let number = cache.begin_save()?;
-    Ok(Outcome::Job(Box::new(Job::saving(number))))
+    Ok(Outcome::Job(Box::new(Job::event(SaveWait(number)))))
 }
 
 pub(crate) const BGSAVE: Spec = Spec {

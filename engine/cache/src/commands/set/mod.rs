@@ -132,12 +132,12 @@ pub(crate) const SMEMBERS: Spec = Spec {
 };
 
 pub(crate) fn smembers(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_members(dataset.elements(&call.key(), Type::Set)?, false, reply)
+    reply_members(dataset.elements(&call.key(), Type::Set)?, reply)
 }
 
-/// Replies with all members of a set, which may be missing. `removes` is as in `Cost`.
-fn reply_members(members: Option<Elements<'_>>, removes: bool, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let cost = Cost { removes, ..Cost::of(members.map_or(0, |members| members.len(0))) };
+/// Replies with all members of a set, which may be missing.
+fn reply_members(members: Option<Elements<'_>>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let cost = Cost::of(members.map_or(0, |members| members.len(0)));
     let sources = [members.map_or(Source::Missing, Source::Elements)];
     reply_in_steps(reply, &sources, cost, |sources, out| write_members(sources[0].as_elements(), out))
 }
@@ -207,7 +207,7 @@ pub(crate) fn spop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
         return Ok(());
     };
     if count >= members.len(0) {
-        reply_members(Some(members), true, reply)?;
+        reply_members(Some(members), reply)?;
         dataset.remove_emptied(&call.key())?;
         return Ok(());
     }
@@ -234,7 +234,7 @@ fn pop_some(
         }
         (list.build(), if is_at_once { Built::Empty } else { members.without(&EditOp::Remove(&names), stepper) })
     })?;
-    reply_members(popped.elements(), true, reply)?;
+    reply_members(popped.elements(), reply)?;
     let Some(popped) = popped.elements() else { return Ok(()) };
     let mut names = Vec::new();
     // With the rest at hand, only replicas and migrations need the names.

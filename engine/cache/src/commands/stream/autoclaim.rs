@@ -67,7 +67,7 @@ pub(crate) fn xautoclaim(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Rep
         (Arc::new(found), changed)
     })?;
     let (count, written) = (found.claimed.len() + found.deleted.len(), Arc::clone(&found));
-    let cost = Cost { work: count * ENTRY_EDIT_WORK, removes: true, ..Cost::of(count) };
+    let cost = Cost { work: count * ENTRY_EDIT_WORK, ..Cost::of(count) };
     reply_in_steps(reply, &[Source::Stream(stream)], cost, move |sources, out| {
         written.write(sources[0].stream(), out)
     })?;

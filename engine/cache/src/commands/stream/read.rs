@@ -176,7 +176,7 @@ impl<'a> Query<'a> {
         let names = self.keys.iter().map(|key| key.bytes().into()).collect();
         let recheck_in_ms = self.min_idle_ms.map(|_| next_claim_in_ms as _);
         let awaited = BlockCondition { names, kind: Type::Stream, is_ready, until_us, recheck_in_ms };
-        cache.check_blocking_room(call)?;
+        cache.check_blocking_room(call, self.keys.len())?;
         Ok(blocking::block_with(cache, call, OwnedRequest::new(Request::new(&args)), awaited))
     }
 }
@@ -372,7 +372,7 @@ fn deliver(
         selection.write(stream, &mut Output::at_once(reply, &Stepper::at_once()))?;
         return selection.with_edits(names, |edits| dataset.edit_stream(key, edits));
     };
-    let cost = Cost { work: selection.len() * ENTRY_EDIT_WORK, removes: true, ..Cost::of(selection.len()) };
+    let cost = Cost { work: selection.len() * ENTRY_EDIT_WORK, ..Cost::of(selection.len()) };
     let written = Arc::clone(&selection);
     reply_in_steps(reply, &[Source::Stream(stream)], cost, move |sources, out| {
         written.write(sources[0].stream(), out)

@@ -13,7 +13,7 @@ use protocol::Reply;
 use crate::commands::keyspace::tag::add_tag;
 use crate::commands::string::set::ExpiryOption;
 use crate::commands::string::{GET, reply_text, value_of};
-use crate::dispatch::{Cache, Call, CommandError, Dataset, Found, Outcome, Text};
+use crate::dispatch::{Cache, Call, CommandError, Dataset, Found, Outcome, Queue, Text};
 use crate::origins::LeaseHolder;
 use crate::spec::{ACCESS_DELETE, ACCESS_UPDATE, Keys, Spec, flag};
 use crate::text::number;
@@ -69,7 +69,7 @@ pub(crate) fn vget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
                     cache.shards.set_lease_holder(&key, Box::new(holder));
                 }
                 reply.rewind(start);
-                return Ok(Outcome::Deferred { flight: cache.flights.watch(cache.now, &flight), is_silent: false });
+                return Ok(Outcome::queued(Queue::Origin(cache.flights.watch(cache.now, &flight))));
             }
             Some(_) => {}
             None => token = Some(grant(cache, &key, now_ms + options.lease_ms)?),

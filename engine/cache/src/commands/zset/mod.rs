@@ -463,7 +463,7 @@ pub(crate) fn pop(
     let (start, end) = if is_max { (len - count, len) } else { (0, count) };
     let rest = prepare_removal(dataset, call, members, start..end)?;
     begin(reply, count);
-    let cost = Cost { work: 2 * count, removes: true, ..Cost::of(count) };
+    let cost = Cost { work: 2 * count, ..Cost::of(count) };
     reply_in_steps(reply, &[Source::Ranks(members)], cost, move |sources, out| {
         sources[0].elements().ranked(start..end, is_max, |name, score| {
             if is_nested {

@@ -36,6 +36,11 @@ use crate::dispatch::{
 use crate::error::CommandError;
 use crate::session::{BlockedOn, ClientIndex, OwnedRequest, UnblockReason};
 use crate::spec::{Command, flag, keys};
+use crate::wait::{Wait, WaitReason};
+
+/// What a key costs apart from its name: its entry in a table that may be half empty, its queues, and their
+/// allocations.
+const BLOCKING_KEY_BYTES: usize = 432;
 
 /// The condition that a blocking command waits for.
 pub(crate) struct BlockCondition {
@@ -98,14 +103,28 @@ impl BlockedCommand {
         self.is_claimed.load(Ordering::Acquire)
     }
 
+    /// True if `resume` would end its wait for data.
+    pub(super) fn is_due(&self, now_us: u64) -> bool {
+        let is_late = self.condition.until_us.is_some_and(|us| us <= now_us);
+        is_late || self.has_run() || self.is_recalled.load(Ordering::Acquire)
+    }
+
     /// Claims the right to serve or cancel the command; false if it is already claimed.
     fn claim(&self) -> bool {
         !self.is_claimed.swap(true, Ordering::AcqRel)
     }
 
     fn held_bytes(&self) -> usize {
-        size_of::<BlockedCommand>() + self.request.held_bytes()
+        let names = &self.condition.names;
+        size_of::<BlockedCommand>()
+            + self.request.held_bytes()
+            + queued_bytes(names.len(), names.iter().map(|it| it.len()).sum())
     }
+}
+
+/// The memory that a command takes in the queues of `count` keys, whose names have `name_bytes` together.
+pub(super) fn queued_bytes(count: usize, name_bytes: usize) -> usize {
+    count * BLOCKING_KEY_BYTES + 2 * name_bytes
 }
 
 /// The blocked clients of one core.
@@ -254,14 +273,16 @@ pub(super) fn resume(
         if !cache.shards.held_cores().contains_all(cores) {
             return JobState::Borrows { cores, is_quiet: false };
         }
-        let must_fetch = |request: Request<'_>| {
+        let wait_of = |request: Request<'_>| {
             let prepared = cache.prepare(client, request);
-            admission::is_slot_held(cache, Context::new(client, &prepared, request))
-                || fetch::poll(cache, Context::new(client, &prepared, request), fetching_since_us)
-                    == fetch::Fetch::Pending
+            let cx = Context::new(client, &prepared, request);
+            admission::slot_wait(cache, cx).or_else(|| {
+                let is_pending = fetch::poll(cache, cx, fetching_since_us) == fetch::Fetch::Pending;
+                is_pending.then(|| fetch::wait(cache, *fetching_since_us))
+            })
         };
-        if blocked.request.with(must_fetch) {
-            return JobState::Parked;
+        if let Some(wait) = blocked.request.with(wait_of) {
+            return JobState::Waits(wait);
         }
         *fetching_since_us = None;
         serve_recalled(cache, blocked);
@@ -281,14 +302,14 @@ pub(super) fn resume(
     // Keep waiting unless the client was unblocked (`unblock` has then claimed the command), or has timed out and no
     // other core has claimed the command first.
     if unblocked.is_none() && !(is_late && blocked.claim()) {
-        return JobState::Asleep;
+        return JobState::Waits(Wait::new(WaitReason::Data).until(blocked.condition.until_us));
     }
     let is_moved = cache.is_clustered() && matches!(unblocked, Some(UnblockReason::Moved | UnblockReason::Demoted));
     let check = |request: Request<'_>| slots::check_command(cache, client, blocked.command, request).err();
     let slot_error = if is_moved { blocked.request.with(check) } else { None };
     if matches!(slot_error, Some(SlotError::Held)) {
         // The client is redirected once the new owner serves.
-        return JobState::Parked;
+        return JobState::Waits(Wait::new(WaitReason::Slot));
     }
     remove(cache, client, true);
     if matches!(unblocked, Some(UnblockReason::Error | UnblockReason::Moved | UnblockReason::Demoted)) {
@@ -311,7 +332,7 @@ pub(super) fn resume(
 /// Unblocks a client from outside; false if its command was already served or cancelled.
 pub(crate) fn unblock(cache: &mut Cache, client: ClientIndex, how: UnblockReason) -> bool {
     match cache.blocked.by_client.get(&client) {
-        None => cache.wakes += 1,
+        None => cache.waits.wake(WaitReason::Replicas),
         Some(blocked) if blocked.claim() => cache.effects.push(Effect::Wake(client)),
         Some(_) => return false,
     }

@@ -13,6 +13,11 @@ impl Job {
         Job { long: Some(long), ..Kind::Long(prepared, OwnedRequest::new(request)).into() }
     }
 
+    /// True if its handler has yet to run for the last time.
+    pub(in crate::dispatch) fn is_long(&self) -> bool {
+        matches!(self.kind, Kind::Long(..))
+    }
+
     /// True if its next run only computes, so it may run several times in one tick.
     pub fn is_computing(&self) -> bool {
         matches!(self.kind, Kind::Long(..)) && self.long.as_ref().is_some_and(|long| long.is_computing())
@@ -23,7 +28,7 @@ impl Job {
             unreachable!("the caller has matched the kind")
         };
         match long.advance(cache) {
-            LongState::Waiting => return JobState::Parked,
+            LongState::Waits(wait) => return JobState::Waits(wait),
             LongState::Holding => return JobState::QueriesCores,
             LongState::Computing => return JobState::More,
             LongState::Reading if !cache.shards.holds_all_cores() => {
@@ -40,10 +45,12 @@ impl Job {
                 unreachable!("only RESP commands run in steps")
             };
             // The command takes effect only now, so a pause that has begun meanwhile applies to it.
-            (!admission::is_still_held(cache, cx)).then(|| owners::cores_needed(cache, cx, command))
+            admission::remaining_wait(cache, cx).map_or_else(|| Ok(owners::cores_needed(cache, cx, command)), Err)
         });
-        let Some(cores) = cores else { return JobState::Parked };
-        let cores = cores.unwrap_or_default().with(cache.shards.core());
+        let cores = match cores {
+            Ok(cores) => cores.unwrap_or_default().with(cache.shards.core()),
+            Err(wait) => return JobState::Waits(wait),
+        };
         // The handler's run is timed, and includes this time.
         (long.spent_ns, self.asked) = (self.spent_ns, None);
         let (prepared, request, moves) = (*prepared, std::mem::take(request), cache.shards.moves());

@@ -17,25 +17,22 @@ use std::sync::Arc;
 
 use item::Keyspace;
 use keyspace::{CoreId, CoreSet, SsdScan};
-use protocol::Request;
+use protocol::{Reply, Request};
 
 use self::key_scan::KeyScan;
 use self::listing::Found;
 pub(crate) use self::listing::{CursorForm, Listing};
 use self::ssd_scan::{Goal, KeyFilter, SsdKeyScan};
-pub(crate) use self::waits::{FILE_POLL_US, WaitTarget};
-use crate::acl::UserChange;
+pub(crate) use self::waits::{AckWait, FILE_POLL_US, SaveWait, WaitTarget};
 use crate::dispatch::steps::LongCommand;
 use crate::dispatch::{
-    BlockedCommand, Cache, ClassChange, ClusterWide, Context, CoreTask, FanOut, FlushSave, Gather, PendingExec,
-    Prefetch, Prepared, RemoteReply, TaskResult, blocking, tracking_sync,
+    BlockedCommand, Cache, Context, CoreTask, FanOut, Gather, PendingExec, Prefetch, Prepared, TaskResult, blocking,
 };
 use crate::origins::Flight;
-use crate::persistence::Reload;
-use crate::replication::AckCounts;
-use crate::session::OwnedRequest;
+use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
 use crate::stats::LoggedRequest;
+use crate::wait::Wait;
 
 /// Keys per slice, which takes some tens of microseconds.
 pub(crate) const SLICE_KEYS: usize = 1000;
@@ -49,10 +46,8 @@ pub enum JobState {
     Close,
     /// Call `Cache::run_job` again.
     More,
-    /// Call `Cache::run_job` again once `Cache::wakes` has changed.
-    Parked,
-    /// Call `Cache::run_job` again once `Effect::Wake` names its client.
-    Asleep,
+    /// Call `Cache::run_job` again once `Waits::take_due` has the reason, or `Effect::Wake` names its client.
+    Waits(Wait),
     /// Borrow the shards of these cores, then call `Cache::run_job` again.
     Borrows {
         /// The lenders; may include the job's own core.
@@ -63,6 +58,25 @@ pub enum JobState {
     /// Send `Job::take_task` to its cores and pass the results to `Job::put_result`. When that returns true, call
     /// `Cache::run_job` again.
     QueriesCores,
+}
+
+/// Something in the background that a command's reply waits for. The reply contains no values of keys.
+pub(crate) trait Event: std::fmt::Debug {
+    /// Writes the reply if the event has happened, or else says what it waits for.
+    fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState;
+
+    /// True if `poll` would reply. Only a wait without `Wait::retry_us` needs this.
+    fn has_arrived(&self, _: &Cache) -> bool {
+        false
+    }
+
+    /// Makes the next `poll` reply, because nothing blocks inside a transaction or script.
+    fn wait_no_longer(&mut self) {}
+
+    /// The memory that grows with its request, in bytes.
+    fn held_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// Where a request goes once it is no longer held, as with the `Outcome` of the same name.
@@ -89,8 +103,10 @@ pub struct Job {
     ignores_reply_mode: bool,
     /// The reply confirms a subscription.
     subscribes: bool,
-    /// When it last ran, the job was waiting for memory, or for a slow script to release the shards.
-    waits_briefly: bool,
+    /// What it was waiting for when it last ran.
+    wait: Option<Wait>,
+    /// Its request has just been found to remove no value that a reply refers to.
+    is_removal_checked: bool,
     /// Set if the job's request, after being held, has to be sent elsewhere; see `take_reroute`.
     reroute: Option<Reroute>,
     /// The job starts only once no request is in flight, even on a single core.
@@ -133,36 +149,11 @@ enum Kind {
     Gather(Gather),
     /// An EXEC with commands that wait for results from other cores.
     PendingExec(PendingExec),
-    /// WAIT and WAITAOF.
-    Wait {
-        /// The required counts.
-        wanted: WaitTarget,
-        /// The counts so far.
-        acknowledged: AckCounts,
-        /// The timeout, in monotonic microseconds; `None`: no timeout.
-        until_us: Option<u64>,
-    },
-    /// SAVE: waits for the snapshot with this number.
-    Saving(u64),
-    /// FLUSHALL: waits for the empty snapshot.
-    FlushSave(FlushSave),
-    /// DEBUG LOADAOF.
-    Reloading(Reload),
-    /// A request that was forwarded to another node.
-    Remote(RemoteReply),
-    /// An ACL command that waits for all nodes to apply its change.
-    UserChange(Command, UserChange),
-    /// A command that must also run on the other primaries.
-    ClusterWide(ClusterWide),
-    /// CLUSTER SETSLOT for a node's last slot: waits until it has none. Holds its start, in monotonic microseconds.
-    Draining(u64),
-    /// CLUSTER RESET. Holds its start, in monotonic microseconds.
-    Resetting(u64),
+    /// A command that has run, and whose reply waits for a background event.
+    Event(Box<dyn Event>),
     /// A request that was held or waited for a loan, and now waits for the result of an origin query.
     Deferred(Prepared, OwnedRequest, Arc<Flight>),
-    /// PINION SYNC.
-    Sync(tracking_sync::SyncJob),
-    ClassChange(ClassChange),
+
     /// A slow script, or a suspended transaction.
     Script,
     /// A blocking command.
@@ -227,24 +218,14 @@ impl Job {
         Kind::Postponed(prepared, OwnedRequest::new(request)).into()
     }
 
-    /// Waits until earlier writes have enough acknowledgements, or until `until_us`.
-    pub(crate) fn wait(wanted: WaitTarget, until_us: Option<u64>) -> Job {
-        Kind::Wait { wanted, acknowledged: AckCounts::default(), until_us }.into()
+    /// Records why its request was held.
+    pub(super) fn waiting(self, wait: Wait) -> Job {
+        Job { wait: Some(wait), ..self }
     }
 
-    /// Waits until a snapshot has succeeded or failed.
-    pub(crate) fn saving(number: u64) -> Job {
-        Kind::Saving(number).into()
-    }
-
-    /// Waits until the snapshot after a flush is on disk.
-    pub(crate) fn flush_save(wait: FlushSave) -> Job {
-        Kind::FlushSave(wait).into()
-    }
-
-    /// Waits until the AOF is reloaded.
-    pub(crate) fn reloading(reload: Reload) -> Job {
-        Kind::Reloading(reload).into()
+    /// Replies once `event` has happened.
+    pub(crate) fn event(event: impl Event + 'static) -> Job {
+        Kind::Event(Box::new(event)).into()
     }
 
     /// Runs `request` on the borrowed shards of `cores`. `moves` is the value of `Shards::moves` when they were
@@ -265,41 +246,6 @@ impl Job {
         Kind::Awaiting { wait, fetching_since_us: None }.into()
     }
 
-    /// Waits until the other primaries have run a cluster-wide command.
-    pub(crate) fn everywhere(everywhere: ClusterWide) -> Job {
-        Kind::ClusterWide(everywhere).into()
-    }
-
-    /// Waits until all nodes have applied the change of the users that `command` has made.
-    pub(crate) fn user_change(command: Command, change: UserChange) -> Job {
-        Kind::UserChange(command, change).into()
-    }
-
-    /// Waits for the reply to a request that was forwarded to another node.
-    pub(super) fn remote(reply: RemoteReply) -> Job {
-        Kind::Remote(reply).into()
-    }
-
-    /// A job that replies once this node has no slots.
-    pub(crate) fn draining(began_us: u64) -> Job {
-        Kind::Draining(began_us).into()
-    }
-
-    /// A job that replies once this node has left its cluster.
-    pub(crate) fn resetting(began_us: u64) -> Job {
-        Kind::Resetting(began_us).into()
-    }
-
-    /// Waits until all cores have sent their invalidations.
-    pub(crate) fn sync(wants_classes: bool) -> Job {
-        Kind::Sync(tracking_sync::SyncJob { round: None, wants_classes }).into()
-    }
-
-    /// Waits until the cluster has changed a consistency class.
-    pub(crate) fn class_change(change: ClassChange) -> Job {
-        Kind::ClassChange(change).into()
-    }
-
     /// Waits for the reply of a slow script or a suspended transaction.
     pub(crate) fn script() -> Job {
         Kind::Script.into()
@@ -318,6 +264,11 @@ impl Job {
     /// The task to send and its cores; `None` if it was already taken.
     pub fn take_task(&mut self) -> Option<(CoreSet, CoreTask)> {
         self.pending_gather()?.take_task()
+    }
+
+    /// True if it lacks the result of a core.
+    pub fn awaits_cores(&mut self) -> bool {
+        self.pending_gather().is_some_and(|gather| !gather.is_complete())
     }
 
     /// Stores the result of a core; true if it was the last one.
@@ -366,19 +317,7 @@ impl Job {
     /// True if the reply contains, or will contain, values that other clients may have changed since.
     pub fn may_have_read(&self) -> bool {
         match &self.kind {
-            Kind::Postponed(..)
-            | Kind::Long(..)
-            | Kind::Wait { .. }
-            | Kind::Saving(_)
-            | Kind::FlushSave(_)
-            | Kind::Reloading(_)
-            | Kind::Remote(_)
-            | Kind::Draining(_)
-            | Kind::Resetting(_)
-            | Kind::Sync(_)
-            | Kind::ClassChange(_)
-            | Kind::UserChange(..)
-            | Kind::ClusterWide(_) => false,
+            Kind::Postponed(..) | Kind::Long(..) | Kind::Event(_) => false,
             Kind::Deferred(..) | Kind::Attempt(..) | Kind::SsdKeys(_) => true,
             Kind::Awaiting { wait, .. } => wait.has_run(),
             Kind::Keys(_) | Kind::Loan { .. } | Kind::Gather(_) | Kind::PendingExec(_) | Kind::Script => true,
@@ -407,41 +346,15 @@ impl Job {
         }
     }
 
-    /// True if the job waits for something that ends soon: the SSD, an origin, other cores or primaries, a script,
-    /// memory, or the snapshot after a flush. A client that has half-closed its connection still gets the reply.
-    pub fn is_fetching(&self) -> bool {
-        self.waits_briefly
-            || self.prefetch.is_waiting()
-            || matches!(
-                self.kind,
-                Kind::Deferred(..)
-                    | Kind::Long(..)
-                    | Kind::ClusterWide(_)
-                    | Kind::UserChange(..)
-                    | Kind::FlushSave(_)
-                    | Kind::Sync(_)
-                    | Kind::ClassChange(_)
-            )
-            || matches!(
-                self.kind,
-                Kind::Loan { fetching_since_us: Some(_), .. }
-                    | Kind::Awaiting { fetching_since_us: Some(_), .. }
-                    | Kind::Script
-                    | Kind::SsdKeys(_)
-            )
-    }
-
-    /// True if the job waits for the snapshot after a flush.
-    pub fn awaits_snapshot(&self) -> bool {
-        matches!(self.kind, Kind::FlushSave(_))
+    /// What it was waiting for when it last ran.
+    pub fn wait(&self) -> Option<Wait> {
+        self.wait
     }
 
     /// Makes the job time out the next time it runs.
     pub(crate) fn wait_no_longer(&mut self) {
-        match &mut self.kind {
-            Kind::FlushSave(wait) => wait.wait_no_longer(),
-            Kind::Wait { until_us, .. } => *until_us = Some(0),
-            _ => {}
+        if let Kind::Event(event) = &mut self.kind {
+            event.wait_no_longer();
         }
     }
 
@@ -456,47 +369,30 @@ impl Job {
             | Kind::Loan { .. }
             | Kind::Attempt(..)
             | Kind::Gather(_)
-            | Kind::Saving(_)
-            | Kind::FlushSave(_)
-            | Kind::Reloading(_)
-            | Kind::Remote(_)
-            | Kind::ClusterWide(_)
-            | Kind::Draining(_)
-            | Kind::Resetting(_)
-            | Kind::Sync(_)
-            | Kind::ClassChange(_)
-            | Kind::UserChange(..)
-            | Kind::Deferred(..) => 0,
-            Kind::Wait { .. } | Kind::Awaiting { .. } | Kind::Script => 0,
+            | Kind::Event(_)
+            | Kind::Deferred(..)
+            | Kind::Awaiting { .. }
+            | Kind::Script => 0,
         }
     }
 
     /// Memory used, in bytes.
     pub fn held_bytes(&self) -> usize {
-        match &self.kind {
-            Kind::Keys(scan) => scan.found.bytes + scan.pattern.capacity(),
-            Kind::SsdKeys(scan) => scan.found_bytes,
-            Kind::Postponed(_, request)
-            | Kind::Long(_, request)
-            | Kind::Loan { request, .. }
-            | Kind::Attempt(_, request, _) => request.held_bytes() + self.long.as_ref().map_or(0, |it| it.held_bytes()),
-            Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
-            // `BlockedClients` accounts for blocking commands.
-            Kind::Gather(_)
-            | Kind::Wait { .. }
-            | Kind::Saving(_)
-            | Kind::FlushSave(_)
-            | Kind::Reloading(_)
-            | Kind::Remote(_)
-            | Kind::ClusterWide(_)
-            | Kind::Draining(_)
-            | Kind::Resetting(_)
-            | Kind::Sync(_)
-            | Kind::ClassChange(_)
-            | Kind::UserChange(..)
-            | Kind::Deferred(..)
-            | Kind::Awaiting { .. }
-            | Kind::Script => 0,
-        }
+        size_of::<Job>()
+            + match &self.kind {
+                Kind::Keys(scan) => scan.found.bytes + scan.pattern.capacity(),
+                Kind::SsdKeys(scan) => scan.found_bytes,
+                Kind::Postponed(_, request)
+                | Kind::Long(_, request)
+                | Kind::Loan { request, .. }
+                | Kind::Attempt(_, request, _)
+                | Kind::Deferred(_, request, _) => {
+                    request.held_bytes() + self.long.as_ref().map_or(0, |it| it.held_bytes())
+                }
+                Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
+                Kind::Event(event) => event.held_bytes(),
+                // `BlockedClients` accounts for blocking commands.
+                Kind::Gather(_) | Kind::Awaiting { .. } | Kind::Script => 0,
+            }
     }
 }

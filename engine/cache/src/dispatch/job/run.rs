@@ -3,15 +3,20 @@
 use keyspace::CoreSet;
 use protocol::{Reply, Request};
 
-use super::waits::{poll_acks, poll_reload, poll_save};
 use super::{FILE_POLL_US, Job, JobState, Kind, Reroute};
 use crate::dispatch::fetch::Fetch;
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{
-    Cache, Context, Effect, FanOut, Lookup, Outcome, RemoteReply, access, admission, apply, blocking, execute, fetch,
-    proxy, steps, tracking_sync, views,
+    Cache, Context, Effect, FanOut, Lookup, Outcome, Queue, RemoteReply, admission, apply, blocking, execute, fetch,
+    full_accounts, proxy, steps,
 };
+use crate::error::CommandError;
 use crate::session::{ClientIndex, UnblockReason};
+use crate::wait::{Wait, WaitReason};
+
+/// The error for a command that cannot start over, because another server has already seen it.
+const REVOKED: CommandError =
+    CommandError::text("ERR this server stopped serving the keys during the command; the target may have copies");
 
 impl Job {
     /// Runs the job for a bounded time.
@@ -21,6 +26,11 @@ impl Job {
         }
         let (start, is_silent) = (reply.mark(), self.is_silent);
         let state = self.advance(cache, client, reply);
+        self.wait = if let JobState::Waits(wait) = state { Some(wait) } else { None };
+        if let Some(Wait { reason, retry_us: Some(us), .. }) = self.wait {
+            cache.waits.wake_at(reason, us);
+        }
+        cache.clients.get_mut(client).show_wait(self.wait, cache.dataset.now.mono_us);
         if cache.replication.is_primary(client) {
             apply::stop_if_job_failed(cache, reply.bytes_since(start));
         }
@@ -30,9 +40,35 @@ impl Job {
         state
     }
 
+    /// True if what the job was waiting for has happened, so that it should have been woken.
+    pub fn is_due(&self, cache: &Cache, client: ClientIndex) -> bool {
+        let Some(wait) = self.wait else { return true };
+        if let Some(retry_us) = wait.retry_us {
+            return retry_us <= cache.now.mono_us;
+        }
+        match &self.kind {
+            Kind::Postponed(prepared, request) | Kind::Long(prepared, request) => {
+                let remaining = request.with(|it| admission::remaining_wait(cache, Context::new(client, prepared, it)));
+                match wait.reason {
+                    // Only an attempt shows whether these apply to the request.
+                    WaitReason::Key | WaitReason::Replies => !cache.waits.held().contains(wait.reason),
+                    _ => remaining.is_none(),
+                }
+            }
+            Kind::Loan { .. } => !self.prefetch.is_waiting(),
+            Kind::Deferred(.., flight) => flight.has_completed(),
+            Kind::Event(event) => event.has_arrived(cache),
+            Kind::Script => cache.has_slow_reply(client),
+            Kind::Awaiting { wait: blocked, .. } if wait.reason == WaitReason::Data => {
+                blocked.is_due(cache.now.mono_us)
+            }
+            Kind::Awaiting { .. } => !cache.waits.held().contains(wait.reason),
+            Kind::Keys(_) | Kind::SsdKeys(_) | Kind::Attempt(..) | Kind::Gather(_) | Kind::PendingExec(_) => true,
+        }
+    }
+
     fn advance(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         self.widen_after_shard_moves(cache);
-        self.waits_briefly = cache.is_held_by_script() || self.is_postponed() && cache.is_held_briefly();
         match &mut self.kind {
             Kind::Keys(scan) => scan.run(cache, reply).unwrap_or_else(|rest| {
                 self.kind = Kind::SsdKeys(*rest);
@@ -40,19 +76,15 @@ impl Job {
             }),
             Kind::SsdKeys(scan) => scan.run(cache, reply),
             Kind::Gather(gather) if cache.now.mono_us < gather.due_us => {
-                cache.wake_at(gather.due_us);
-                self.waits_briefly = true;
-                JobState::Parked
+                JobState::Waits(Wait::new(WaitReason::Ssd).retry_at(gather.due_us))
             }
             Kind::Loan { .. } if self.prefetch.is_waiting() => await_flight(cache),
             Kind::Loan { cores, prepared, .. } if !cache.shards.held_cores().contains_all(*cores) => {
                 JobState::Borrows { cores: *cores, is_quiet: prepared.needs_quiet(cache.clients.get(client)) }
             }
-            Kind::Loan { .. } if admission::waits_for_script(cache, client) => {
-                // The script's end wakes only the jobs of the cores whose shards it has.
-                cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-                self.waits_briefly = true;
-                JobState::Parked
+            // The script's end wakes only the jobs of the cores whose shards it has.
+            Kind::Loan { .. } if let Some(wait) = admission::script_wait(cache, client) => {
+                JobState::Waits(wait.retry_at(cache.now.mono_us + FILE_POLL_US))
             }
             Kind::Long(..) => self.advance_long(cache, client),
             Kind::Attempt(..) => self.continue_attempt(cache, client, reply),
@@ -62,12 +94,7 @@ impl Job {
                 request.with(|request| cache.answer_deferred(&cache.caller(client), prepared, request, flight, reply));
                 JobState::Done
             }
-            Kind::ClusterWide(everywhere) => everywhere.poll(cache, client, reply),
-            Kind::UserChange(command, change) => access::poll_change(cache, client, *command, change, reply),
-            Kind::Draining(began_us) => views::poll_drained(cache, *began_us, reply),
-            Kind::Resetting(began_us) => views::poll_reset(cache, *began_us, reply),
-            Kind::Sync(job) => tracking_sync::poll(cache, cache.clients.get(client).id(), job, reply),
-            Kind::ClassChange(change) => change.poll(cache, reply),
+            Kind::Event(event) => event.poll(cache, client, reply),
             Kind::Gather(gather) if !gather.is_complete() => JobState::QueriesCores,
             Kind::Gather(gather) => {
                 let outcome = gather.finish(cache, reply);
@@ -75,22 +102,9 @@ impl Job {
             }
             // Admission knows only of scripts on this core's shards, so the request is retried after the loan.
             Kind::Postponed(..) if cache.shards.is_borrowing() && cache.has_busy_data() => JobState::More,
-            Kind::Postponed(..) => self.try_again(cache, client, reply),
-            Kind::Wait { wanted, acknowledged, until_us } => {
-                if !acknowledged.is_awaited() && cache.shards.observers.is_journaled() {
-                    // Acknowledgements are requested here, not when WAIT is dispatched, because until the job runs the
-                    // client's earlier writes may still be on their way to other cores.
-                    *acknowledged = cache.replication.request_acks(&cache.dataset.shards);
-                }
-                poll_acks(cache, client, (*wanted, acknowledged), *until_us, reply)
+            Kind::Postponed(..) => {
+                self.check_removal(cache, client).unwrap_or_else(|| self.try_again(cache, client, reply))
             }
-            Kind::Saving(number) => poll_save(cache, *number, reply),
-            Kind::FlushSave(wait) => wait.poll(cache, reply),
-            Kind::Reloading(reload) => poll_reload(cache, reload, reply),
-            Kind::Remote(remote) => remote.get().map_or(JobState::Asleep, |bytes| {
-                reply.raw(bytes);
-                JobState::Done
-            }),
             Kind::Script => self.take_slow_reply(cache, client, reply),
             Kind::Awaiting { wait, fetching_since_us } => {
                 // A command that is denied now counts as rejected, not as called.
@@ -110,11 +124,9 @@ impl Job {
                 self.kind = job.kind;
                 JobState::More
             }
-            Outcome::OtherCore { .. }
-            | Outcome::OnDisk { .. }
-            | Outcome::Deferred { .. }
-            | Outcome::FanOut(_)
-            | Outcome::OtherNode { .. } => unreachable!("a result from other cores is not routed"),
+            Outcome::OtherCore { .. } | Outcome::Queued { .. } | Outcome::FanOut(_) | Outcome::OtherNode { .. } => {
+                unreachable!("a result from other cores is not routed")
+            }
         }
     }
 
@@ -123,7 +135,9 @@ impl Job {
         if let Some((_, outcome)) = cache.suspension.ended_execs.extract_if(.., |(of, _)| *of == client).next() {
             return self.continue_with(outcome);
         }
-        let Some(piece) = cache.scripts.take_reply(client) else { return JobState::Asleep };
+        let Some(piece) = cache.scripts.take_reply(client) else {
+            return JobState::Waits(Wait::new(WaitReason::Script));
+        };
         reply.put(piece);
         JobState::Done
     }
@@ -136,17 +150,23 @@ impl Job {
         let lent = request.lend();
         let cx = Context::new(client, prepared, lent.get());
         if admission::is_revoked(cache, cx) {
+            if self.long.as_ref().is_some_and(|long| long.has_effects()) {
+                cache.reply_error(&REVOKED, reply);
+                return JobState::Done;
+            }
             (self.kind, self.long) = (Kind::Postponed(*prepared, std::mem::take(request)), None);
             return JobState::More;
         }
-        if self.ssd_hits.is_some() && fetch::waits_for_stream(cache, fetching_since_us) {
-            return JobState::Parked;
+        if self.ssd_hits.is_some()
+            && let Some(wait) = fetch::stream_wait(cache, fetching_since_us)
+        {
+            return JobState::Waits(wait);
         }
         match fetch::poll(cache, cx, fetching_since_us) {
             Fetch::Ready => {}
             Fetch::Pending => {
                 self.ssd_hits.get_or_insert_with(|| fetch::hit_count(cache, *cores));
-                return JobState::Parked;
+                return JobState::Waits(fetch::wait(cache, *fetching_since_us));
             }
             // The SSD works, so keys are evicted as fast as they arrive. Once started, a script or transaction has the
             // shards to itself, and needs the keys of only one command at a time.
@@ -161,7 +181,7 @@ impl Job {
         if prefetch::must_wait(cache, cx, &mut self.prefetch) {
             // Time spent waiting for an origin does not count towards the SSD timeout.
             *fetching_since_us = None;
-            return JobState::Parked;
+            return await_flight(cache);
         }
         let mut run = |cache: &mut Cache| execute::run_borrowed(cache, cx, reply);
         let outcome = match self.long.take() {
@@ -179,11 +199,11 @@ impl Job {
                 *self = Job { is_silent: self.is_silent, ..*job };
                 JobState::More
             }
-            Outcome::Deferred { flight, .. } => {
+            Outcome::Queued { queue: Queue::Origin(flight), .. } => {
                 self.kind = Kind::Deferred(*prepared, std::mem::take(request), cache.flights.get(flight));
                 JobState::More
             }
-            Outcome::OtherCore { .. } | Outcome::OnDisk { .. } | Outcome::FanOut(_) | Outcome::OtherNode { .. } => {
+            Outcome::OtherCore { .. } | Outcome::Queued { .. } | Outcome::FanOut(_) | Outcome::OtherNode { .. } => {
                 unreachable!("all its shards are borrowed")
             }
         }
@@ -215,36 +235,58 @@ impl Job {
         JobState::More
     }
 
+    /// Finds out whether a write that is held for the account of removed values would add to it. Only the shards of its
+    /// keys can tell. `None` if the request is to be tried now.
+    fn check_removal(&mut self, cache: &Cache, client: ClientIndex) -> Option<JobState> {
+        let Kind::Postponed(prepared, request) = &self.kind else { unreachable!("the caller has matched the kind") };
+        if self.is_removal_checked || !cache.waits.held().contains(WaitReason::RemovedValues) {
+            return None;
+        }
+        let lent = request.lend();
+        let cx = Context::new(client, prepared, lent.get());
+        let (cores, wait) = (full_accounts::cores_to_check(cache, cx), full_accounts::removal_wait(cache, cx));
+        if cores.len() == 1 {
+            return None;
+        } else if wait.is_some() && !cache.shards.held_cores().contains_all(cores) {
+            return Some(JobState::Borrows { cores, is_quiet: false });
+        }
+        self.is_removal_checked = wait.is_none();
+        Some(wait.map_or(JobState::More, JobState::Waits))
+    }
+
     /// Runs a held request if it is no longer held.
     fn try_again(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         let Kind::Postponed(prepared, request) = &mut self.kind else {
             unreachable!("the caller has matched the kind")
         };
         let start = reply.mark();
-        match request.with(|request| execute::retry(cache, Context::new(client, prepared, request), reply)) {
-            None => JobState::Parked,
-            Some(Outcome::Done) => JobState::Done,
-            Some(Outcome::Close) => JobState::Close,
-            Some(Outcome::Job(job)) => {
+        cache.is_removal_checked = std::mem::take(&mut self.is_removal_checked);
+        let outcome = request.with(|request| execute::retry(cache, Context::new(client, prepared, request), reply));
+        cache.is_removal_checked = false;
+        match outcome {
+            Err(wait) => JobState::Waits(wait),
+            Ok(Outcome::Done) => JobState::Done,
+            Ok(Outcome::Close) => JobState::Close,
+            Ok(Outcome::Job(job)) => {
                 *self = Job { is_silent: self.is_silent | job.is_silent, ..*job };
-                if self.is_postponed() { JobState::Parked } else { JobState::More }
+                self.wait.map_or(JobState::More, JobState::Waits)
             }
-            Some(Outcome::Deferred { flight, is_silent }) => {
+            Ok(Outcome::Queued { queue: Queue::Origin(flight), is_silent }) => {
                 self.kind = Kind::Deferred(*prepared, std::mem::take(request), cache.flights.get(flight));
                 self.is_silent = is_silent;
                 JobState::More
             }
-            Some(Outcome::FanOut(fan_out)) => {
+            Ok(Outcome::FanOut(fan_out)) => {
                 let is_silent = self.is_silent | fan_out.is_silent;
                 self.reroute = Some(Reroute::FanOut(FanOut { is_silent, ..fan_out }));
                 JobState::Done
             }
-            Some(Outcome::OtherCore { core, is_silent }) => {
+            Ok(Outcome::OtherCore { core, is_silent }) => {
                 self.reroute = Some(Reroute::OtherCore { core, is_silent: self.is_silent | is_silent });
                 JobState::Done
             }
             // The job already has its position in the reply order, so it forwards the request itself.
-            Some(Outcome::OtherNode { node, is_silent }) => {
+            Ok(Outcome::OtherNode { node, is_silent }) => {
                 reply.rewind(start);
                 let remote = RemoteReply::default();
                 let words = request.with(proxy::args_of);
@@ -258,11 +300,11 @@ impl Job {
                     reply: remote.clone(),
                 });
                 self.is_silent = is_silent;
-                self.kind = Kind::Remote(remote);
-                JobState::Asleep
+                self.kind = Kind::Event(Box::new(remote));
+                JobState::Waits(Wait::new(WaitReason::Node))
             }
             // The job already has its position in the reply order, so it waits for the SSD itself.
-            Some(Outcome::OnDisk { is_silent, .. }) => {
+            Ok(Outcome::Queued { queue: Queue::Ssd(_) | Queue::Script, is_silent }) => {
                 reply.rewind(start);
                 if !prepared.is_memcache() {
                     // The command will be counted again.
@@ -289,8 +331,6 @@ impl Job {
 
 fn await_flight(cache: &mut Cache) -> JobState {
     cache.flights.has_jobs = true;
-    if cache.has_busy_data() {
-        cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-    }
-    JobState::Parked
+    let retry_us = cache.has_busy_data().then_some(cache.now.mono_us + FILE_POLL_US);
+    JobState::Waits(Wait { retry_us, ..Wait::new(WaitReason::Origin) })
 }

@@ -9,8 +9,7 @@ use protocol::Reply;
 use super::JobState;
 use super::listing::{CursorForm, Found, Listing};
 use crate::cluster::HiddenKeys;
-use crate::dispatch::fetch::FETCH_POLL_US;
-use crate::dispatch::{Cache, Gather};
+use crate::dispatch::{Cache, Gather, fetch};
 use crate::error::CommandError;
 
 /// A SCAN call ends once it has read this much of the SSD, even if it has visited fewer keys than COUNT.
@@ -166,7 +165,6 @@ impl SsdKeyScan {
             // Some clients of memcached read until `END` or the end of the connection.
             return if self.is_streamed { JobState::Close } else { JobState::Done };
         }
-        cache.wake_at(now_us + FETCH_POLL_US);
-        JobState::Parked
+        JobState::Waits(fetch::wait(cache, Some(since_us)))
     }
 }

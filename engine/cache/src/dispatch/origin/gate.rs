@@ -1,10 +1,10 @@
 //! The check of origin keys before a command runs.
 //!
 //! ```text
-//! single-key read       -> runs, or Outcome::Deferred: runs later on the flight's result
+//! single-key read       -> runs, or Queue::Origin: runs later on the flight's result
 //! MGET, EXISTS, get     -> Outcome::FanOut: each key separately
 //! EXEC, scripts, others -> a job that waits for the declared keys (`prefetch`); other uncached keys are an error
-//! SET, MSET, DEL        -> Outcome::Deferred, if the template writes them through
+//! SET, MSET, DEL        -> Queue::Origin, if the template writes them through
 //! deletes, TTL changes  -> run on the cached copy, except for written objects and on edges; other writes fail
 //! ```
 
@@ -17,7 +17,7 @@ use protocol::memcache::binary::{self, Header};
 use protocol::{Reply, Request};
 
 use crate::dispatch::origin::prefetch;
-use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, owners};
+use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, Queue, owners};
 use crate::error::CommandError;
 use crate::origins::{Count, DATABASE, Flight, Source, Write, Writes};
 use crate::session::ClientIndex;
@@ -190,7 +190,7 @@ fn check_one(
             return check_now(cache, template, key, used).map(|()| None);
         }
     };
-    Ok(flight.map(|flight| Outcome::Deferred { flight: cache.flights.watch(cache.now, &flight), is_silent: false }))
+    Ok(flight.map(|flight| Outcome::queued(Queue::Origin(cache.flights.watch(cache.now, &flight)))))
 }
 
 /// The end of the TTL of a request whose use is `KeyUse::Set`, in Unix milliseconds.
@@ -257,7 +257,7 @@ fn check_many(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Resu
         return Err(CommandError::text("ERR BY, GET and STORE of SORT take no keys of origins; read them with MGET"));
     }
     if let Some(flight) = prepared.is(Command::Mset).then(|| write_all(cache, cx)).flatten() {
-        return Ok(Some(Outcome::Deferred { flight: cache.flights.watch(cache.now, &flight), is_silent: false }));
+        return Ok(Some(Outcome::queued(Queue::Origin(cache.flights.watch(cache.now, &flight)))));
     }
     if let Lookup::Command(command @ (Command::Del | Command::Unlink)) = prepared.lookup
         && !cache.fetches.is_done
@@ -373,7 +373,7 @@ fn reply_error(
     } else if is_silent(prepared, request) {
         cache.effects.incidents.note_unseen_failure();
     } else if !prepared.is_part {
-        reply.memcache_status(Header::of(request), format!("SERVER_ERROR {}", error.0).as_bytes());
+        reply.memcache_status(Header::of(request), format!("SERVER_ERROR {}", error.as_str()).as_bytes());
     }
 }
 

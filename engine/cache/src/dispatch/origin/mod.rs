@@ -12,6 +12,7 @@ use keyspace::{Busy, CoreId, CoreSet};
 
 use crate::dispatch::{Cache, predict};
 use crate::origins::{DATABASE, Fills, Flight, Flights, Home, LeaseHolder, OriginEvent, Origins, Source};
+use crate::wait::WaitReason;
 
 /// Limit on the keys that `poll_origins` handles per tick, which takes a few hundred microseconds. An event is never
 /// split, so the last one may exceed the limit.
@@ -75,7 +76,9 @@ impl Cache {
             match event {
                 OriginEvent::Completed(flight) => {
                     store_at_owner(self, &flight);
-                    self.wakes += u64::from(std::mem::take(&mut self.flights.has_jobs));
+                    if std::mem::take(&mut self.flights.has_jobs) {
+                        self.waits.wake(WaitReason::Origin);
+                    }
                     self.flights.watched.remove(&flight.id()).into_iter().for_each(&mut completed);
                 }
                 OriginEvent::Store(flight) => store_at_owner(self, &flight),

@@ -14,7 +14,7 @@ use crate::dispatch::fetch::Fetch;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
 use crate::dispatch::{
     Cache, Context, Job, KEY_TOO_LONG, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch,
-    monitor, notifications, owners, room, tracking,
+    full_accounts, monitor, notifications, owners, room, tracking,
 };
 use crate::error::{CommandError, REPLY_EXCEEDS};
 use crate::modes::cache_mode;
@@ -111,7 +111,7 @@ fn fetch_and_run_call(cache: &mut Cache, running: &mut Running, version: Version
         Fetch::Ready => run_call(cache, running, version),
         Fetch::Pending => Some(Stop::Disk),
         Fetch::TimedOut => {
-            room::note_limit(cache, &fetch::TIMED_OUT.0);
+            room::note_limit(cache, fetch::TIMED_OUT.as_str());
             vm.answer(|_, answer| {
                 cache.reply_error(&fetch::TIMED_OUT, &mut Reply::new(answer, &mut Vec::new(), version));
             });
@@ -294,8 +294,18 @@ fn check_call(
     if !is_held {
         return Err(CommandError::text("ERR Script attempted to access a key that it has not declared"));
     }
+    if cache.modes.any(cache_mode::HOLDS) {
+        note_fed(cache, Context::new(ClientIndex::PROXY, prepared, request));
+    }
     state.has_written |= flags & flag::WRITE != 0;
     Ok(command)
+}
+
+#[cold]
+fn note_fed(cache: &mut Cache, cx: Context<'_>) {
+    let mut fed = cache.scripts.fed;
+    full_accounts::fed_by(cache, cx).for_each(|reason| _ = fed.set(reason, true));
+    cache.scripts.fed = fed;
 }
 
 /// The part of a script's state that its commands read and update.

@@ -88,6 +88,7 @@ pub(crate) fn run(
     let stop = calls::advance(cache, &mut running, policy);
     cache.shards.hold_group(was_held);
     cache.fetches.is_done = has_fetched;
+    record_producer(cache, request.arg(1));
     if !cache.shards.is_single_core() {
         record_length(cache, request.arg(1), running.began_ns, stop == Stop::Finished);
     }
@@ -104,6 +105,17 @@ pub(crate) fn run(
     finish(cache, running, reply);
     cache.clients.get_mut(call.client).set_last_command(call.command);
     Ok(Outcome::Done)
+}
+
+/// Makes the next runs of a script wait for the full accounts to which it has just added.
+#[inline]
+pub(super) fn record_producer(cache: &mut Cache, name: &[u8]) {
+    if cache.scripts.fed.is_empty() {
+        return;
+    }
+    for reason in std::mem::take(&mut cache.scripts.fed).iter() {
+        cache.scripts.script_cache.producers.record(name, reason, cache.dataset.now.mono_us);
+    }
 }
 
 /// Records whether a run was short.

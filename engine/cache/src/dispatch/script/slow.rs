@@ -28,13 +28,10 @@ use crate::modes::cache_mode;
 use crate::scripting::{Running, SlowScript};
 use crate::session::ClientIndex;
 use crate::stats::Incident;
+use crate::wait::{Holder, Wait, WaitReason};
 
 /// How long a slow script runs before it yields, in nanoseconds.
 const SLICE_NS: u64 = 2_000_000;
-
-/// The queue id under which requests from other cores wait for a slow script. They reuse the mechanism for waiting on
-/// the SSD (`Outcome::OnDisk`), whose queue ids otherwise identify keys.
-pub const SCRIPT_QUEUE: u64 = u64::MAX;
 
 const ABANDONED: CommandError =
     CommandError::text("ERR Script killed: the server is shutting down, and discards the unfinished writes");
@@ -124,6 +121,10 @@ impl Cache {
         let stop = advance_at_own_time(self, &mut slow, YieldPolicy::At { until_ns, has_data });
         self.shards.suspend_group();
         self.fetches.is_done = has_fetched;
+        match &slow.running {
+            Some(running) => script::record_producer(self, running.request.arg(1)),
+            None => self.scripts.fed = <_>::default(),
+        }
         let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, slow.began_ns);
         if !has_data && (matches!(stop, Stop::Finished | Stop::NeedsShards) || has_passed_threshold) {
             let cores = slow.cores;
@@ -197,6 +198,24 @@ impl Cache {
         self.is_held_by_script() || self.scripts.slow.as_ref().is_some_and(|slow| slow.client_id == caller.id)
     }
 
+    /// True if the reply of a client's slow script or suspended transaction is ready.
+    pub(crate) fn has_slow_reply(&self, client: ClientIndex) -> bool {
+        self.scripts.ended.iter().any(|(of, _)| *of == client)
+            || self.suspension.ended_execs.iter().any(|(of, _)| *of == client)
+    }
+
+    /// The wait for the slow script that has this core's shards.
+    pub fn script_wait(&self) -> Wait {
+        let slow = self.scripts.slow.as_ref();
+        let threshold_us = self.settings.busy_reply_threshold.saturating_mul(1000);
+        let until_us = slow.filter(|slow| slow.busy == Busy::Held && threshold_us > 0).map(|slow| {
+            let spent_us = self.timing.read().saturating_sub(slow.began_ns) / 1000;
+            self.now.mono_us.saturating_add(threshold_us.saturating_sub(spent_us))
+        });
+        let client_id = slow.map_or_else(|| self.scripts.script_cache.lock.suspended_client_id(), |it| it.client_id);
+        Wait::new(WaitReason::Script).held_by(Some(Holder::Client(client_id))).until(until_us)
+    }
+
     /// True while commands get -BUSY because of a script.
     pub fn is_refusing(&self) -> bool {
         self.shards.busy() == Busy::Refused
@@ -224,6 +243,7 @@ pub(crate) fn suspend(
 ) {
     let (cores, group) = (cache.shards.held_cores(), cache.shards.group());
     cache.shards.suspend_group();
+    cache.scripts.script_cache.lock.set_suspended_client_id(client_id);
     let mut slow = SlowScript {
         began_ns: running.as_ref().map_or_else(|| cache.timing.read(), |running| running.began_ns),
         running,
@@ -291,7 +311,7 @@ fn schedule(cache: &mut Cache, slow: &mut SlowScript, stop: Stop) {
         Stop::Yield | Stop::NeedsShards | Stop::NeedsAllCores | Stop::Finished => (0, now_us),
     };
     slow.due_us = due_us;
-    cache.wake_at(wake_us);
+    cache.waits.wake_at(WaitReason::Script, wake_us);
 }
 
 /// Marks the script's shards as busy: other commands wait (`Busy::Held`), or get -BUSY (`Busy::Refused`) once the
@@ -370,14 +390,13 @@ pub(crate) fn send_reply(cache: &mut Cache, client: ClientIndex, write: impl FnO
 #[cold]
 pub(crate) fn refresh_busy(cache: &mut Cache) {
     let busy = cache.shards.busy();
+    cache.modes.set(cache_mode::BUSY, busy != Busy::No);
+    cache.set_hold(WaitReason::Script, (busy != Busy::No).then(|| Wait::new(WaitReason::Script)));
     if busy == Busy::No {
-        cache.modes.set(cache_mode::BUSY, false);
         blocking::serve_ready(cache);
-    } else {
-        cache.modes.set(cache_mode::BUSY, true);
     }
     if busy != Busy::Held {
-        // Held requests are checked again.
-        cache.wakes += 1;
+        // Held requests run now, or get -BUSY.
+        cache.waits.wake(WaitReason::Script);
     }
 }

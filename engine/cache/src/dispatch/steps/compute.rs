@@ -1,7 +1,7 @@
 //! Long computations: those of writes, and reads of strings, which a write would have to copy if they were shared.
 //!
 //! ```text
-//! 1st run of the handler   finds the work long, and fails with IN_STEPS; the command becomes a job
+//! 1st run of the handler   finds the work long, and returns InSteps; the command becomes a job
 //! the job                  has every core hold back the writes to its keys
 //! 2nd run                  shares the sources and starts the closure; the job runs its steps
 //! 3rd run                  gets the result if the sources are the same, and finishes at once; or else starts again
@@ -9,6 +9,7 @@
 //!
 //! Invariants
 //! - The command takes effect in its last run alone, so a handler changes nothing before it calls `compute`.
+//! - Only the first run reports missing keys. An effect outside the server is started by `Steps::perform_once`.
 //! - After `RESTARTS_MAX` changes of its sources, the command runs at once.
 
 use std::any::Any;
@@ -31,15 +32,18 @@ use crate::modes::read_mode;
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::sort_pattern::SortPattern;
 use crate::spec::{Command, flag, keys};
+use crate::wait::{self, Wait, WaitReason};
 
 /// A computation with up to this much work runs at once. It takes about as long as the job would add.
 pub(crate) const AT_ONCE_WORK_MAX: usize = 6144;
 const RESTARTS_MAX: u32 = 3;
 const PENDING_POLL_US: u64 = 500;
 
-/// Ends a run of a handler whose result is not ready. No client sees it.
-pub(crate) const IN_STEPS: CommandError = CommandError::text("STEPS");
+/// A computation that may run several times. It can reach nothing of its core, since it borrows nothing and has only
+/// what could be sent to another thread. So it cannot change a key, notify a client or contact another server.
+pub(crate) trait Repeatable: Send + Sync + 'static {}
 
+impl<T: Send + Sync + 'static> Repeatable for T {}
 /// The result of a computation.
 pub(crate) trait Computed: Any {
     /// True while another thread has yet to complete it.
@@ -57,12 +61,6 @@ impl Computed for Strings {}
 impl Computed for u64 {}
 impl Computed for Option<u64> {}
 impl<T: Any> Computed for Vec<T> {}
-
-impl Computed for crate::outgoing::Replies {
-    fn is_pending(&self) -> bool {
-        self.get().is_none()
-    }
-}
 
 impl Computed for Built {
     fn take_object(&mut self) -> Option<Box<dyn Object>> {
@@ -107,14 +105,14 @@ impl Cache {
         call: &Call<'_>,
         (source, patterns): (Source<'_>, impl Iterator<Item = SortPattern<'p>>),
         work: usize,
-        compute: impl FnOnce(Request<'_>, Source<'_>, &Lookups, &Stepper<'_>) -> T + 'static,
+        compute: impl FnOnce(Request<'_>, Source<'_>, &Lookups, &Stepper<'_>) -> T + Repeatable,
     ) -> Result<Option<T>, CommandError> {
         let Some(attempts) = self.steps(call).0.filter(|_| work > AT_ONCE_WORK_MAX && !self.is_trying_read) else {
             return Ok(None);
         };
         let Some(long) = &mut *attempts.current.borrow_mut() else {
             attempts.patterns.set(patterns.map(|it| [it.before.into(), it.after.into()]).collect());
-            return Err(IN_STEPS);
+            return Err(CommandError::InSteps);
         };
         long.restart_if_stale(self.now.unix_ms);
         let result = long.take_result(&[source]);
@@ -128,7 +126,7 @@ impl Cache {
             Box::new(request.with(|request| compute(request, sources[0], &lookups, stepper)))
         });
         attempts.start(long, &[source], compute);
-        Err(IN_STEPS)
+        Err(CommandError::InSteps)
     }
 }
 
@@ -145,18 +143,32 @@ impl Steps {
     /// The result of `compute`, which may depend only on `sources` and on the request.
     ///
     /// # Errors
-    /// `IN_STEPS`, which the handler must return.
+    /// `CommandError::InSteps`, which the handler must return.
     #[inline]
     pub fn compute<T: Computed>(
         &self,
         sources: &[Source<'_>],
         work: usize,
-        compute: impl FnOnce(&[Source<'_>], &Stepper<'_>) -> T + 'static,
+        compute: impl FnOnce(&[Source<'_>], &Stepper<'_>) -> T + Repeatable,
     ) -> Result<T, CommandError> {
         let Some(attempts) = self.0.as_ref().filter(|_| work > AT_ONCE_WORK_MAX) else {
             return Ok(compute(sources, &Stepper::at_once()));
         };
         attempts.compute(sources, Box::new(|sources, stepper| Box::new(compute(sources, stepper)))).map(downcast)
+    }
+
+    /// Keeps the state of an effect that the handler has just started, after `compute` has returned. The handler must
+    /// return this error. It runs one last time when the state is no longer pending, and then gets it from
+    /// `take_performed`.
+    pub fn perform_once(&self, state: impl Computed) -> CommandError {
+        let mut current = self.0.as_ref().expect("the handler may run again").current.borrow_mut();
+        current.as_mut().expect("the command is a job").performed = Some(Box::new(state));
+        CommandError::InSteps
+    }
+
+    /// What an earlier run of the handler has passed to `perform_once`.
+    pub fn take_performed<T: Computed>(&self) -> Option<T> {
+        self.0.as_ref()?.current.borrow_mut().as_mut()?.performed.take().map(downcast)
     }
 }
 
@@ -171,7 +183,7 @@ impl Dataset {
     /// The strings at the keys that are the arguments of `call`, or `None` if the handler has to read them at once.
     ///
     /// # Errors
-    /// `IN_STEPS`, which the handler must return.
+    /// `CommandError::InSteps`, which the handler must return.
     #[inline]
     pub(crate) fn read_strings(&self, call: &Call<'_>, reply: &Reply<'_>) -> Result<Option<Strings>, CommandError> {
         if call.len() <= 1 + AT_ONCE_KEYS_MAX {
@@ -182,7 +194,7 @@ impl Dataset {
         let Some(attempts) = attempts else { return Ok(None) };
         let Some(long) = &mut *attempts.current.borrow_mut() else {
             attempts.wanted.set(Some(Reading::new(call.keyspace, call.len() - 1, reply.room_bytes())));
-            return Err(IN_STEPS);
+            return Err(CommandError::InSteps);
         };
         Ok(long.reading.take().and_then(|reading| reading.finish(self, |number| call.arg(1 + number))))
     }
@@ -198,7 +210,7 @@ impl Attempts {
     #[cold]
     fn compute(&self, sources: &[Source<'_>], compute: Box<Compute>) -> Result<Box<dyn Computed>, CommandError> {
         let mut current = self.current.borrow_mut();
-        let command = current.as_mut().ok_or(IN_STEPS)?;
+        let command = current.as_mut().ok_or(CommandError::InSteps)?;
         if let Some(result) = command.take_result(sources) {
             return Ok(result);
         }
@@ -206,7 +218,7 @@ impl Attempts {
             return Ok(compute(sources, &Stepper::at_once()));
         }
         self.start(command, sources, compute);
-        Err(IN_STEPS)
+        Err(CommandError::InSteps)
     }
 
     fn start(&self, command: &mut LongCommand, sources: &[Source<'_>], compute: Box<Compute>) {
@@ -252,6 +264,8 @@ pub(crate) struct LongCommand {
     /// Adds its hold, or the log of its read, on every core.
     pub holding: Gather,
     computation: Option<(Routine, Rc<Computation>)>,
+    /// The state of its effect on another server.
+    performed: Option<Box<dyn Computed>>,
     reading: Option<Reading>,
     lookups: Option<ActiveLookups>,
     /// The keys that have changed, if it has lookups.
@@ -263,8 +277,8 @@ pub(crate) struct LongCommand {
 
 /// What a long command needs next.
 pub(crate) enum LongState {
-    /// Another command's end.
-    Waiting,
+    /// The end of another command, or the replies of another server.
+    Waits(Wait),
     /// The answers of the cores to `LongCommand::holding`.
     Holding,
     /// Another step.
@@ -284,10 +298,10 @@ impl std::fmt::Debug for LongCommand {
 impl LongCommand {
     /// Runs one step.
     pub fn advance(&mut self, cache: &mut Cache) -> LongState {
+        let key_wait = Wait::new(WaitReason::Key).retry_at(cache.now.mono_us + FILE_POLL_US);
         if !self.holding.is_sent() && self.is_builder {
-            if cache.long.builder.upgrade().is_some_and(|builder| !Arc::ptr_eq(&builder, &self.token)) {
-                cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-                return LongState::Waiting;
+            if let Some(builder) = cache.long.builder.upgrade().filter(|builder| !Arc::ptr_eq(builder, &self.token)) {
+                return LongState::Waits(key_wait.held_by(Some(wait::Holder::Client(builder.client_id))));
             }
             cache.long.builder = Arc::downgrade(&self.token);
             // Abandoned computations keep their memory until they end, so they must not pile up.
@@ -298,27 +312,30 @@ impl LongCommand {
         if !self.holding.is_complete() {
             return LongState::Holding;
         }
+        if let Some(performed) = &self.performed {
+            let wait = Wait::new(WaitReason::Node).retry_at(cache.now.mono_us + PENDING_POLL_US);
+            return if performed.is_pending() { LongState::Waits(wait) } else { LongState::Ready };
+        }
         if self.token.must_wait() {
-            cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-            return LongState::Waiting;
+            return LongState::Waits(key_wait);
         }
         self.restart_if_stale(cache.now.unix_ms);
         if self.reading.as_ref().is_some_and(|reading| !reading.has_ended()) || self.waits_for_lookups() {
             return LongState::Reading;
         }
-        if self.is_pending().is_none() && self.computation.as_mut().is_some_and(|(routine, _)| !routine.step()) {
+        if !self.has_result() && self.computation.as_mut().is_some_and(|(routine, _)| !routine.step()) {
             return LongState::Computing;
-        }
-        if self.is_pending() == Some(true) {
-            cache.wake_at(cache.now.mono_us + PENDING_POLL_US);
-            return LongState::Waiting;
         }
         LongState::Ready
     }
 
-    /// `None` until the closure has returned its result.
-    fn is_pending(&self) -> Option<bool> {
-        self.computation.as_ref()?.1.result.borrow().as_ref().map(|result| result.is_pending())
+    fn has_result(&self) -> bool {
+        self.computation.as_ref().is_some_and(|(_, state)| state.result.borrow().is_some())
+    }
+
+    /// True if another server has seen it, so that it must not start over.
+    pub fn has_effects(&self) -> bool {
+        self.performed.is_some()
     }
 
     /// Reads more of the keys of `request`.
@@ -340,7 +357,7 @@ impl LongCommand {
 
     /// True if its next step is one of its closure.
     pub fn is_computing(&self) -> bool {
-        self.computation.is_some() && self.is_pending().is_none() && !self.waits_for_lookups()
+        self.computation.is_some() && !self.has_result() && !self.waits_for_lookups()
     }
 
     fn waits_for_lookups(&self) -> bool {
@@ -365,11 +382,12 @@ impl LongCommand {
     }
 }
 
-/// Makes a job of a command whose handler has failed with `IN_STEPS`.
+/// Makes a job of a command whose handler has failed with `CommandError::InSteps`.
 #[cold]
 pub(in crate::dispatch) fn start_job(cache: &mut Cache, call: &Call<'_>) -> Outcome {
     let long = cache.long.attempts.current.take().unwrap_or_else(|| {
-        let (token, reading, cores) = (Arc::default(), cache.long.attempts.wanted.take(), cache.shards.all_cores());
+        let token = Arc::new(Holder::new(cache.clients.get(call.client).id()));
+        let (reading, cores) = (cache.long.attempts.wanted.take(), cache.shards.all_cores());
         let patterns = cache.long.attempts.patterns.take();
         let is_builder =
             call.command.spec().flags & flag::WRITE != 0 && call.command != Command::Migrate || !patterns.is_empty();
@@ -388,6 +406,7 @@ pub(in crate::dispatch) fn start_job(cache: &mut Cache, call: &Call<'_>) -> Outc
             is_builder,
             holding,
             computation,
+            performed: None,
             reading,
             lookups,
             log,
@@ -414,7 +433,12 @@ pub(in crate::dispatch) fn run_again(
     cache.clients.get_mut(client).undo_begin();
     cache.long.earlier_ns = long.spent_ns;
     cache.long.attempts.current.replace(Some(long));
+    let (notifies_misses, changes) = (cache.read_modes.any(read_mode::NOTIFY_MISSES), cache.shards.changes());
+    cache.read_modes.set(read_mode::NOTIFY_MISSES, false);
     let outcome = run(cache);
+    cache.read_modes.set(read_mode::NOTIFY_MISSES, notifies_misses);
+    let is_repeated = matches!(&outcome, Outcome::Job(job) if job.is_long());
+    debug_assert!(!is_repeated || cache.shards.changes() == changes, "a run that is repeated changes nothing");
     cache.long.earlier_ns = 0;
     (cache.statistics.counters.keyspace_hits, cache.statistics.counters.keyspace_misses) = reads;
     if cache.long.attempts.current.take().is_some() {
@@ -443,7 +467,7 @@ pub(in crate::dispatch) fn note_sizes(cache: &Cache, client: ClientIndex, comman
     }
 }
 
-pub(super) fn keys_of<'a>(command: Command, request: Request<'a>) -> impl Iterator<Item = &'a [u8]> {
+pub(in crate::dispatch) fn keys_of<'a>(command: Command, request: Request<'a>) -> impl Iterator<Item = &'a [u8]> {
     let positions = keys::indexes(command.spec().keys, request.args()).into_iter().flatten();
     positions.map(move |at| request.arg(at)).filter(|name| name.len() <= item::KEY_BYTES_MAX)
 }

@@ -20,8 +20,9 @@ use protocol::Request;
 use super::compute::keys_of;
 use crate::dispatch::prepared::Lookup;
 use crate::dispatch::{Cache, Context};
-use crate::modes::cache_mode;
+
 use crate::spec::Command;
+use crate::wait::{self, Wait, WaitReason};
 
 /// A turn lasts for this fraction of the time that the writes have waited: at least a tick, and at most `TURN_US_MAX`.
 const TURN_DIVISOR: u64 = 4;
@@ -35,9 +36,15 @@ pub(super) type HeldPattern = [Box<[u8]>; 2];
 pub(super) struct Holder {
     /// Each core on which an older command delays the hold has a clone.
     delay: Arc<()>,
+    /// The ID of the command's client.
+    pub client_id: u64,
 }
 
 impl Holder {
+    pub fn new(client_id: u64) -> Holder {
+        Holder { delay: Arc::default(), client_id }
+    }
+
     /// True if writes would invalidate what the command computes now.
     pub fn must_wait(&self) -> bool {
         Arc::strong_count(&self.delay) > 1
@@ -66,7 +73,7 @@ impl Hold {
 
     pub fn add_to(&self, cache: &mut Cache) {
         cache.long.holds.add(self.clone());
-        cache.modes.set(cache_mode::HOLDS_KEYS, true);
+        cache.set_hold(WaitReason::Key, Some(Wait::new(WaitReason::Key)));
     }
 
     /// For a name, any argument counts, since a script may take its keys from those. So it does for a pattern if the
@@ -113,9 +120,10 @@ impl Holds {
         self.added.push((hold, delay));
     }
 
-    fn holds_back(&self, command: Option<Command>, request: Request<'_>, now_us: u64) -> bool {
+    fn holds_back(&self, command: Option<Command>, request: Request<'_>, now_us: u64) -> Option<Wait> {
         let covering = self.active.iter().filter(|(hold, _)| hold.covers(command, request));
-        covering.inspect(|(_, since_us)| since_us.set(since_us.get().or(Some(now_us)))).count() > 0
+        let (hold, _) = covering.inspect(|(_, since_us)| since_us.set(since_us.get().or(Some(now_us)))).last()?;
+        Some(Wait::new(WaitReason::Key).held_by(hold.holder.upgrade().map(|it| wait::Holder::Client(it.client_id))))
     }
 
     /// Returns true if a hold has ended.
@@ -145,14 +153,18 @@ impl Holds {
     }
 }
 
-/// True if a write names a held key.
+/// The wait of a write that names a held key.
 #[cold]
-pub(in crate::dispatch) fn is_held(cache: &Cache, cx: Context<'_>) -> bool {
+pub(in crate::dispatch) fn key_wait(cache: &Cache, cx: Context<'_>) -> Option<Wait> {
+    cache.waits.hold(WaitReason::Key)?;
     let holds_back = |command, request: Request<'_>| cache.long.holds.holds_back(command, request, cache.now.mono_us);
     match cx.prepared.lookup {
-        Lookup::Command(Command::Exec) => {
-            cache.clients.get(cx.client).queued().iter().any(|queued| queued.with(|request| holds_back(None, request)))
-        }
+        Lookup::Command(Command::Exec) => cache
+            .clients
+            .get(cx.client)
+            .queued()
+            .iter()
+            .find_map(|queued| queued.with(|request| holds_back(None, request))),
         Lookup::Command(command) => holds_back(Some(command), cx.request),
         Lookup::Memcache(_) | Lookup::Invalid(_) => holds_back(None, cx.request),
     }
@@ -167,10 +179,14 @@ pub(in crate::dispatch) fn refresh_holds(cache: &mut Cache) {
 
 /// Removes the holds of the commands that have ended, and wakes what waits for them.
 pub(super) fn release_ended(cache: &mut Cache) {
-    cache.wakes += u64::from(cache.dataset.long.holds.remove_ended(cache.dataset.now.mono_us));
-    cache.dataset.modes.set(cache_mode::HOLDS_KEYS, !cache.dataset.long.holds.is_empty());
+    if cache.dataset.long.holds.remove_ended(cache.dataset.now.mono_us) {
+        cache.waits.wake(WaitReason::Key);
+    }
+    if cache.long.holds.is_empty() {
+        cache.set_hold(WaitReason::Key, None);
+    }
     if let Some(until_us) = cache.long.holds.turns.iter().map(|(_, until_us)| *until_us).min() {
-        cache.wake_at(until_us);
+        cache.waits.wake_at(WaitReason::Key, until_us);
     }
 }
 
@@ -190,7 +206,7 @@ mod tests {
         holds.activate(now_us);
         ["a", "b"].map(|key| {
             let args = ["SET", key, "a value"].map(|word| Arg::new(word.as_bytes()));
-            holds.holds_back(Some(Command::Set), Request::new(&args), now_us)
+            holds.holds_back(Some(Command::Set), Request::new(&args), now_us).is_some()
         })
     }
 

@@ -31,9 +31,9 @@ use std::sync::{Mutex, PoisonError, Weak};
 use keyspace::Source;
 use l1::Object;
 
-pub(crate) use self::compute::{AT_ONCE_WORK_MAX, IN_STEPS, LongCommand, LongState, Steps};
-pub(super) use self::compute::{may_be_long, note_sizes, run_again, start_job};
-pub(super) use self::holds::{is_held, refresh_holds};
+pub(crate) use self::compute::{AT_ONCE_WORK_MAX, Computed, LongCommand, LongState, Steps};
+pub(super) use self::compute::{keys_of, may_be_long, note_sizes, run_again, start_job};
+pub(super) use self::holds::{key_wait, refresh_holds};
 pub(crate) use self::index::SplitIndex;
 pub(crate) use self::lookups::{Lookups, Wanted};
 pub use self::reply::LongReply;
@@ -71,7 +71,7 @@ impl LongWork {
     }
 
     /// Frees an object in later steps.
-    pub(super) fn free_object_later(&self, object: Option<Box<dyn Object>>) {
+    pub(crate) fn free_object_later(&self, object: Option<Box<dyn Object>>) {
         self.attempts.garbage.add(object);
     }
 }

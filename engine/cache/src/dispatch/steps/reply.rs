@@ -3,7 +3,7 @@
 //!
 //! Invariants
 //! - A closure writes one whole element of a reply. It fails before it writes, or because `Output::has_room` is false.
-//! - A reply that may exceed the client's limit is withheld until it is complete, so an error can still replace it.
+//! - A reply is never buffered whole, so the client's output limit does not bound its length.
 
 use std::cell::{Cell, RefCell};
 use std::ops::{Deref, DerefMut};
@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use keyspace::{BYTES_PER_WORK, Shared, Source, Stepper};
-use protocol::{Deferred, Mark, Piece, Reply, Version};
+use protocol::{Deferred, Mark, Piece, Reply, Spliced, Version};
 
 use super::Garbage;
 use super::routine::Routine;
@@ -48,8 +48,6 @@ pub(crate) struct Cost {
     pub returned: usize,
     /// The size of the returned elements, if the closure has them and there are no sources.
     pub own_bytes: usize,
-    /// The command goes on to remove them, so the reply must not fail later.
-    pub removes: bool,
 }
 
 impl Cost {
@@ -136,7 +134,7 @@ struct Plan {
     reply_bytes: usize,
     kept_bytes: usize,
     own_bytes: usize,
-    /// The most that the reply may take.
+    /// The most that the client may buffer.
     room_bytes: usize,
 }
 
@@ -156,11 +154,7 @@ impl Plan {
         let (reply_bytes, room_bytes) = (cost.returned.saturating_mul(element_bytes + FRAME_BYTES), reply.room_bytes());
         let kept_bytes = cost.kept.saturating_mul(REFERENCE_BYTES);
         let plan = Plan { reply_bytes, kept_bytes, own_bytes: cost.own_bytes, room_bytes };
-        (room_bytes > SCARCE_BYTES_MAX.min(reply_bytes) && !(cost.removes && plan.is_withheld())).then_some(plan)
-    }
-
-    fn is_withheld(self) -> bool {
-        self.reply_bytes > self.room_bytes / 2
+        (room_bytes > SCARCE_BYTES_MAX.min(reply_bytes)).then_some(plan)
     }
 }
 
@@ -257,12 +251,26 @@ impl LongReply {
     /// The memory that it takes apart from its sources, in bytes.
     pub fn held_bytes(&self) -> usize {
         let running_bytes = self.routine.as_ref().map_or(0, |_| CHUNK_BYTES + self.read.plan.kept_bytes);
-        running_bytes + self.read.plan.own_bytes + self.written.bytes.get() - self.released_bytes
+        running_bytes + self.read.plan.own_bytes
     }
 
     /// True if its next step is the first, and will take more memory than a chunk.
     pub fn is_about_to_grow(&self) -> bool {
         self.routine.is_none() && self.read.plan.kept_bytes > CHUNK_BYTES
+    }
+
+    /// The bytes that have not been passed on, written at once. The simulator checks a reply in the tick of its
+    /// command.
+    pub fn rest(&self) -> Vec<u8> {
+        let (mut bytes, mut splices) = (Vec::new(), Vec::new());
+        let mut reply = Reply::new(&mut bytes, &mut splices, self.read.version);
+        let sources = Vec::from_iter(self.read.sources.iter().map(Shared::source));
+        let result = (self.read.write)(&sources, &mut Output::at_once(&mut reply, &Stepper::at_once()));
+        result.err().into_iter().for_each(|error| reply.error(error.as_str()));
+        for Spliced { at, value, .. } in splices.into_iter().rev() {
+            bytes.splice(at..at, value);
+        }
+        bytes.split_off(self.released_bytes)
     }
 
     /// When its command ran, in monotonic microseconds.
@@ -275,7 +283,7 @@ impl Cache {
     /// Runs one step of a long reply, and appends the chunks that can be sent. Returns true once it is complete.
     pub fn write_step(&mut self, long: &mut LongReply, chunks: &mut Vec<Piece>) -> bool {
         self.begin_batch();
-        let (began_ns, plan) = (self.last_reading_ns(), long.read.plan);
+        let began_ns = self.last_reading_ns();
         let routine = long.routine.get_or_insert_with(|| {
             let (read, written) = (Arc::clone(&long.read), Rc::clone(&long.written));
             Routine::new(&self.long.attempts.routines, move |stepper, is_stopped| {
@@ -283,9 +291,6 @@ impl Cache {
             })
         });
         let (is_done, written_bytes) = (routine.step(), long.written.bytes.get());
-        if plan.is_withheld() && (written_bytes > plan.room_bytes || self.lacks_reply_memory && written_bytes > 0) {
-            routine.stop();
-        }
         if let Some(error) = long.written.error.take() {
             assert_eq!(long.released_bytes, 0, "a reply that has begun cannot fail");
             let mut piece = Piece::default();
@@ -293,10 +298,8 @@ impl Cache {
             long.read.origin.get().inspect(|origin| self.statistics.failed(origin.command));
             *long.written.chunks.borrow_mut() = vec![piece];
         }
-        if is_done || !plan.is_withheld() {
-            chunks.append(&mut long.written.chunks.borrow_mut());
-            long.released_bytes = written_bytes;
-        }
+        chunks.append(&mut long.written.chunks.borrow_mut());
+        long.released_bytes = written_bytes;
         self.timing.since_ns = self.timing.read();
         long.spent_ns += self.timing.since_ns.saturating_sub(began_ns);
         if let Some(origin) = long.read.origin.get().filter(|_| is_done) {
@@ -322,13 +325,8 @@ impl LongRead {
         };
         let sources: Vec<Source<'_>> = self.sources.iter().map(Shared::source).collect();
         match (self.write)(&sources, &mut Output { reply: &mut reply, stepper, end_step: Some(&end_step) }) {
-            Ok(()) if !is_stopped.get() => written.add(&mut reply, Vec::new()),
-            result => {
-                for _chunk in written.chunks.take() {
-                    stepper.pause();
-                }
-                written.error.set(Some(result.err().unwrap_or(CommandError::REPLY_TOO_LARGE)));
-            }
+            Ok(()) => written.add(&mut reply, Vec::new()),
+            Err(error) => written.error.set(Some(error)),
         }
     }
 }

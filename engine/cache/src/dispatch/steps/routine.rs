@@ -82,16 +82,11 @@ impl Routine {
         self.body = self.body.take().and_then(|body| self.routines.resume(body));
         self.body.is_none()
     }
-
-    /// Asks the closure to end early.
-    pub fn stop(&self) {
-        self.is_stopped.set(true);
-    }
 }
 
 impl Drop for Routine {
     fn drop(&mut self) {
-        self.stop();
+        self.is_stopped.set(true);
         self.routines.abandoned.borrow_mut().extend(self.body.take().filter(Body::started));
     }
 }

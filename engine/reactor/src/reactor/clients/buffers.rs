@@ -91,10 +91,10 @@ impl BufferUsage {
     /// Updates the totals with the current size of a connection's buffers.
     pub fn recharge(&mut self, connection: &mut Connection) {
         self.discharge(connection);
-        let (unsent_bytes, queued_bytes) = (connection.unsent_bytes(), connection.queued_bytes());
+        let (unsent_bytes, [incoming_bytes, queued_bytes]) = (connection.unsent_bytes(), connection.held_bytes());
         *if connection.has_messages { &mut connection.message_bytes } else { &mut connection.unread_bytes } =
             queued_bytes;
-        connection.charged_bytes = queued_bytes + connection.incoming_bytes();
+        connection.charged_bytes = queued_bytes + incoming_bytes;
         connection.referenced_bytes = unsent_bytes.saturating_sub(queued_bytes);
         if connection.grant == Grant::Waiting {
             connection.waiting_bytes = connection.charged_bytes - queued_bytes;

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use cache::Account;
+use cache::{Account, WaitReason};
 use uring::Token;
 
 use crate::connection::{Grant, State};
@@ -30,6 +30,7 @@ const SMALL_DIVISOR: u64 = 4;
 const EVICTED_FIRST_BYTES: usize = 256 * 1024;
 /// The longest wait for that eviction, in microseconds. Under `noeviction` it never comes.
 const EVICTION_US_MAX: u64 = 100_000;
+const EVICTION_POLL_US: u64 = 1_000;
 /// Meanwhile the process may exceed its limit by the limit divided by this.
 const EXCESS_DIVISOR: u64 = 64;
 
@@ -38,8 +39,7 @@ const EXCESS_DIVISOR: u64 = 64;
 pub struct Grants {
     /// The large requests and the small ones, each in order of arrival.
     queues: [VecDeque<Token>; 2],
-    /// Those that have their grant, and wait for eviction.
-    evicting: Vec<Token>,
+
     /// The request without a bound has ended, and this core had so many bytes left to return to the kernel.
     unreturned_bytes: Option<usize>,
 }
@@ -63,7 +63,7 @@ impl Grants {
     /// True if `resume` has nothing to do.
     #[inline]
     pub fn is_idle(&self) -> bool {
-        !self.has_queue() && self.evicting.is_empty() && self.unreturned_bytes.is_none()
+        !self.has_queue() && self.unreturned_bytes.is_none()
     }
 }
 
@@ -97,7 +97,10 @@ pub fn must_wait(core: &mut Core, index: u32) -> bool {
         return true;
     }
     let is_evicting = waits_for_eviction(core, index);
-    core.grants.evicting.extend(is_evicting.then_some(token));
+    if is_evicting && let Some(connection) = core.connections.at(index) {
+        core.waiting.add(connection, WaitReason::Requests);
+        core.cache.waits.wake_at(WaitReason::Requests, now_us + EVICTION_POLL_US);
+    }
     is_evicting
 }
 
@@ -107,9 +110,7 @@ pub fn resume(core: &mut Core) {
     if core.grants.unreturned_bytes.is_some() {
         core.grants.end_unbounded(&core.mesh.loads);
     }
-    for token in std::mem::take(&mut core.grants.evicting) {
-        core.mark_dirty(token.slot);
-    }
+
     for class in 0..core.grants.queues.len() {
         while let Some(&token) = core.grants.queues[class].front() {
             let is_waiting = core.connections.get(token).is_some_and(|connection| connection.grant == Grant::Waiting);

@@ -9,15 +9,13 @@
 //!
 //! This module does no I/O. `lifecycle` chooses the next receive from the state that this module leaves.
 
-use protocol::Request;
 use protocol::resp::{FedState, Parsed};
-use protocol::{Protocol, Reply};
+use protocol::{Protocol, Reply, Request};
 
-use crate::connection::COMMANDS_PER_TICK_MAX;
 use crate::connection::assembler::Assembler;
-use crate::connection::{CloseReason, Connection, State};
+use crate::connection::{COMMANDS_PER_TICK_MAX, CloseReason, Connection, State};
 use crate::reactor::clients::protocols::{ClientProtocol, Memcache, Resp};
-use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, Waiting};
+use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, Turn};
 use crate::reactor::clients::{grants, tls, unauthenticated};
 use crate::reactor::core::Core;
 use crate::reactor::execute::batch::{Batch, BatchStorage};
@@ -104,7 +102,7 @@ pub fn throttle_all(core: &mut Core) {
     }
 }
 
-fn take_turn(core: &mut Core, storage: &mut BatchStorage, Waiting { index, since_us }: Waiting) {
+fn take_turn(core: &mut Core, storage: &mut BatchStorage, Turn { index, since_us }: Turn) {
     let Some(connection) = core.connections.at(index) else { return };
     (connection.on_run_list, connection.is_costly) = (false, false);
     // The wait for this turn was not idle time.

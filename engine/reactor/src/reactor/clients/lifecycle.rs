@@ -4,12 +4,11 @@
 //! operations that this state calls for, or closes the socket once nothing is in flight.
 
 use bytes::BytesMut;
-use cache::{Account, Incident};
+use cache::{Cache, Incident, Wait, WaitReason};
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
 
-use crate::connection::Grant;
 use crate::connection::transport::{NoData, Receiving, Sent};
-use crate::connection::{CloseReason, Connection, Handover, Lane, State};
+use crate::connection::{CloseReason, Connection, Grant, Handover, Lane, State};
 use crate::reactor::clients::tls::{self, Decrypted};
 use crate::reactor::clients::unsynced::UnsyncedReplies;
 use crate::reactor::clients::{grants, input};
@@ -126,9 +125,31 @@ fn on_no_data<R: Ring>(core: &mut Core, ring: &mut R, index: u32, reason: NoData
         }
         NoData::NoBuffers => core.counters.buffer_shortages += 1,
         NoData::Interrupted => {}
-        NoData::Failed => connection.abort(ring, CloseReason::IoError),
+        NoData::Failed => {
+            connection.peer_ended = true;
+            connection.transport.shut_down(ring);
+            on_broken(core, ring, index);
+        }
     }
     core.mark_dirty(index);
+}
+
+/// Handles a failed send or receive. What a client has sent still runs, including what its socket holds. Another node
+/// or a primary has given its requests up, and may send them again.
+#[cold]
+fn on_broken<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
+    let is_peer = core.client(index).is_none_or(|client| core.cache.session(client).is_peer());
+    let Some(connection) = core.connections.at(index).filter(|it| !it.is_broken) else { return };
+    let is_client = !is_peer && connection.lane != Lane::Internal && connection.handover.is_none();
+    if !is_client || !matches!(connection.state, State::Open | State::Draining) {
+        return connection.abort(ring, CloseReason::IoError);
+    }
+    connection.is_broken = true;
+    connection.set_close_reason(CloseReason::IoError);
+    if !connection.peer_ended {
+        // If the client is still there, it must not wait for replies.
+        connection.transport.finish_writing(ring);
+    }
 }
 
 /// Handles a send completion. Returns false if it has changed nothing that a tick would act on.
@@ -151,14 +172,14 @@ pub fn on_sent<R: Ring>(
     }
     match connection.transport.on_sent(ring, out, result) {
         Sent::Partial => {}
-        Sent::Failed => connection.abort(ring, CloseReason::IoError),
+        Sent::Failed => on_broken(core, ring, token.slot),
         Sent::Done(out) => {
             connection.replies.recycle(out);
             let (is_crowded, had_messages) = (core.buffers.is_crowded(), connection.has_messages);
             let is_large = connection.unread_bytes + connection.referenced_bytes > RECOUNTED_BYTES;
             let is_recounted = is_crowded | had_messages | is_large;
             if is_recounted {
-                if is_crowded || had_messages && core.cache.accounts.is_full(Account::Messages) {
+                if is_crowded || had_messages && core.cache.waits.held().contains(WaitReason::Messages) {
                     // Thousands of other clients may keep such buffers too.
                     connection.replies.shrink();
                 }
@@ -168,7 +189,7 @@ pub fn on_sent<R: Ring>(
             if !connection.replies.is_ready() {
                 // The client has caught up, so the normal limits apply again.
                 (connection.output_extensions, connection.backlog_extensions) = (0, 0);
-                if connection.state == State::Open && !connection.paused {
+                if connection.state == State::Open && !(connection.paused | connection.peer_ended) {
                     // The connection just waits for its next request, so `settle` would have nothing to do.
                     return is_recounted;
                 }
@@ -208,7 +229,9 @@ fn needs_only_send(connection: &Connection) -> bool {
         && connection.backlog.is_empty()
         && connection.assembler.is_idle()
         && connection.transport.receiving() == Receiving::Stream
-        && !(connection.peer_ended || connection.handover.is_some() || wants_single_receives(connection))
+        && !(connection.peer_ended | connection.is_broken
+            || connection.handover.is_some()
+            || wants_single_receives(connection))
 }
 
 #[inline]
@@ -218,6 +241,10 @@ fn wants_single_receives(connection: &Connection) -> bool {
 
 #[inline(never)]
 fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
+    if let Some(connection) = core.connections.at(index).filter(|it| it.is_broken) {
+        connection.replies.discard_ready();
+        core.buffers.recharge(connection);
+    }
     enforce_output_limits(core, ring, index);
     let (now_us, is_output_full, backlog_bytes) = (core.now.mono_us, core.is_output_full(), core.limits.backlog_bytes);
     let Some(connection) = core.connections.at(index) else { return };
@@ -225,12 +252,7 @@ fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     if connection.is_awaiting && connection.replies.pending_count() == 0 {
         core.buffers.set_awaiting(connection, false);
     }
-    // A half-closed client can still read replies, so let its commands finish, unless they may block forever.
-    // During a shutdown, a blocked client first gets its earlier replies.
-    let is_given_up = connection.is_blocked_indefinitely()
-        && (connection.peer_ended
-            || core.stopping && !connection.replies.is_ready() && connection.transport.unsent_bytes() == 0);
-    if connection.close_asap || is_given_up {
+    if connection.close_asap || connection.is_parked && is_given_up(connection, core.stopping.then_some(&*core.cache)) {
         connection.begin_close(ring);
     }
     if matches!(connection.state, State::Open | State::Draining) {
@@ -271,6 +293,21 @@ fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     start_receive(ring, connection, is_full, head_bytes);
 }
 
+/// True if a waiting job is abandoned, with the requests after it. `stopping` is the cache during a shutdown.
+#[cold]
+fn is_given_up(connection: &mut Connection, stopping: Option<&Cache>) -> bool {
+    let Some(Wait { reason, .. }) = connection.job_wait() else { return false };
+    // A shutdown starts no further snapshot and changes no slot's owner.
+    let is_in_vain = |cache: &Cache| {
+        reason.ends_with_client()
+            || reason == WaitReason::Slot
+            || reason == WaitReason::File && cache.saves.current().is_none()
+    };
+    let has_earlier_replies = connection.replies.is_ready() || connection.transport.unsent_bytes() > 0;
+    reason.ends_with_client() && (connection.peer_ended || connection.is_broken)
+        || stopping.is_some_and(is_in_vain) && !has_earlier_replies
+}
+
 /// While memory for buffers is scarce: frees the spare buffers of a waiting client, and throttles a new one, or any
 /// client if an account is full.
 #[cold]
@@ -289,11 +326,11 @@ fn economize(core: &mut Core, index: u32) {
 fn linger<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     let has_room = core.stopping || core.lingering.len() < LINGERING_MAX;
     let Some(connection) = core.connections.at(index) else { return };
-    if connection.transport.send_close_notify(ring) {
+    if !connection.is_broken && connection.transport.send_close_notify(ring) {
         // The completion of that send leads here again.
         return;
     }
-    if connection.peer_ended || !has_room || !connection.transport.finish_writing(ring) {
+    if connection.peer_ended || connection.is_broken || !has_room || !connection.transport.finish_writing(ring) {
         return connection.begin_close(ring);
     }
     connection.state = State::Lingering;
@@ -322,7 +359,7 @@ pub fn end_lingering<R: Ring>(core: &mut Core, ring: &mut R) {
 }
 
 /// True if all received requests have been executed.
-fn is_served(connection: &Connection) -> bool {
+pub(super) fn is_served(connection: &Connection) -> bool {
     connection.backlog.is_empty() && !connection.replies.is_waiting()
 }
 

@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 use uring::Token;
 
 use crate::connection::Connection;
-use crate::reactor::pressure::Pressure;
 
 /// A long reply waits for its client until the first check after this time.
 pub const PATIENCE_US: u64 = 250_000;
@@ -20,15 +19,13 @@ pub const PATIENCE_US: u64 = 250_000;
 #[derive(Debug, Default)]
 pub struct LongReplies {
     queue: VecDeque<Token>,
-    /// Those whose replies need memory to begin, while the account of replies overflows.
-    waiting: Vec<Token>,
 }
 
 impl LongReplies {
     /// True if `next` has a connection.
     #[inline]
-    pub fn has_work(&self, pressure: &Pressure) -> bool {
-        !self.queue.is_empty() || !self.waiting.is_empty() && pressure.overflow_since_us.is_none()
+    pub fn has_work(&self) -> bool {
+        !self.queue.is_empty()
     }
 
     /// Queues a connection if its long reply is due.
@@ -45,15 +42,7 @@ impl LongReplies {
     }
 
     /// The connection whose turn it is.
-    pub fn next(&mut self, pressure: &Pressure) -> Option<Token> {
-        if pressure.overflow_since_us.is_none() {
-            self.queue.extend(self.waiting.drain(..));
-        }
+    pub fn next(&mut self) -> Option<Token> {
         self.queue.pop_front()
-    }
-
-    /// Keeps a connection that `next` has returned until the account has room.
-    pub fn wait(&mut self, token: Token) {
-        self.waiting.push(token);
     }
 }

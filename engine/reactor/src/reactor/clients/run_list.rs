@@ -26,7 +26,7 @@ impl Class {
 
 /// A connection that waits for a turn.
 #[derive(Clone, Copy, Debug)]
-pub struct Waiting {
+pub struct Turn {
     /// The connection's slot.
     pub index: u32,
     /// When it began to wait, in monotonic microseconds.
@@ -36,7 +36,7 @@ pub struct Waiting {
 /// The connections with received input that is still to be served.
 #[derive(Debug, Default)]
 pub struct RunList {
-    queues: [VecDeque<Waiting>; Class::ALL.len()],
+    queues: [VecDeque<Turn>; Class::ALL.len()],
     len: usize,
 }
 
@@ -58,13 +58,13 @@ impl RunList {
     }
 
     /// Adds a connection at the end of its class.
-    pub fn push(&mut self, class: Class, waiting: Waiting) {
+    pub fn push(&mut self, class: Class, waiting: Turn) {
         self.queues[class as usize].push_back(waiting);
         self.len += 1;
     }
 
     /// Removes the connection of `class` that has waited longest.
-    pub fn pop(&mut self, class: Class) -> Option<Waiting> {
+    pub fn pop(&mut self, class: Class) -> Option<Turn> {
         let waiting = self.queues[class as usize].pop_front()?;
         self.len -= 1;
         Some(waiting)

@@ -1,114 +1,139 @@
-//! Closes the clients that make no progress while they hold memory of a full account.
+//! Closes the clients that hold memory of a full account: first those that have stalled, and then the largest.
 //!
 //! Invariant: nothing waits for a client for longer than half a minute, however slowly that client reads or writes.
 
-use cache::{Account, Incident};
+use cache::{Account, Cache, Incident, WaitReason};
 use uring::Ring;
 
-use crate::connection::{CloseReason, Connection, Grant, Lane, State};
-use crate::reactor::clients::{grants, overdraft};
+use crate::connection::reading::Reading;
+use crate::connection::{CloseReason, Connection, Grant, Lane};
+use crate::reactor::clients::{grants, holders, overdraft};
 use crate::reactor::core::Core;
 
 /// How long a client may stall while only its own requests wait, in microseconds.
 const PATIENCE_US: u64 = 5_000_000;
 /// The same while other clients wait for it.
 const SHORT_PATIENCE_US: u64 = 1_000_000;
-/// Once writes have waited for this long without a break, the slowest reader is closed even if it makes progress.
-const WRITES_HELD_US_MAX: u64 = 2_000_000;
-/// The same if only publishers, large requests or large reads wait.
+/// Once publishers, large requests or large reads have waited for this long, the largest holder is closed.
 const HELD_US_MAX: u64 = 30_000_000;
+/// The same for the writes that remove values.
+const REMOVALS_HELD_US_MAX: u64 = 2_000_000;
+/// Clients that read steadily may keep removed values of `maxmemory` divided by this.
+const STEADY_DIVISOR: u64 = 3;
+/// Other clients get little patience once removed values take `maxmemory` divided by this.
+const URGENT_DIVISOR: u64 = 16;
 /// Unread replies from this size on are a cause if the account overflows.
 const LARGE_BYTES: usize = 256 * 1024;
 
-/// Call with each sweep.
-pub(in crate::reactor) fn close_stalled<R: Ring>(core: &mut Core, ring: &mut R) {
-    if core.is_output_full() {
-        overdraft::offer(core);
-        close_unread(core, ring);
-    }
-    if core.cache.accounts.is_full(Account::Messages) {
-        close_readers(core, ring, |it| if it.has_messages { it.message_bytes + it.referenced_bytes } else { 0 });
-    }
-    if core.pressure.are_removed_values_full {
-        close_readers(core, ring, |it| it.referenced_bytes);
-    }
-    if core.pressure.has_waiting_requests {
-        close_senders(core, ring);
+/// How long requests wait for an account until its largest holder is closed; `None` if no client holds it.
+pub fn held_us_max(account: Account) -> Option<u64> {
+    match account {
+        Account::Replies | Account::Messages => Some(HELD_US_MAX),
+        Account::RemovedValues => Some(REMOVALS_HELD_US_MAX),
+        _ => None,
     }
 }
 
-/// True if the client has read nothing for `patience_us`. A send completes only once a large part of the socket's
-/// buffer is free, so a slow reader is recognized by what is left in that buffer.
+/// The removed values that may be kept for clients who read steadily, in bytes.
+pub fn steady_bytes_max(cache: &Cache) -> u64 {
+    cache.memory_limit() / STEADY_DIVISOR
+}
+
+/// Call with each sweep.
+pub(in crate::reactor) fn close_stalled<R: Ring>(core: &mut Core) {
+    if core.is_output_full() {
+        overdraft::offer(core);
+        close_unread::<R>(core);
+    }
+    if core.cache.waits.held().contains(WaitReason::Messages) {
+        close_readers::<R>(core, Account::Messages, [false; 2]);
+    }
+    if core.pressure.holders.of(Account::RemovedValues).count > 0 {
+        let (cache, bytes) = (&core.cache, core.cache.accounts.total(Account::RemovedValues));
+        let excess = [cache.memory_limit() / URGENT_DIVISOR, steady_bytes_max(cache)].map(|max| bytes >= max);
+        close_readers::<R>(core, Account::RemovedValues, excess);
+    }
+    if core.pressure.has_waiting_requests {
+        close_senders(core);
+    }
+}
+
+/// Records how far a client has read, if its socket's buffer is full.
+pub fn sample<R: Ring>(connection: &mut Connection, now_us: u64) {
+    let transport = &connection.transport;
+    if !transport.is_sending() || transport.is_held() {
+        // Between the chunks of a long reply, the client is still behind.
+        connection.reading.take_if(|_| transport.is_held() || !connection.replies.is_ready());
+        return;
+    }
+    let position = (connection.sent_bytes, R::queued_bytes(transport.socket()));
+    if connection.reading.get_or_insert_with(|| Reading::new(position, now_us)).record(position, now_us) {
+        connection.progress_us = now_us;
+    }
+}
+
+/// True if the client has read nothing for `patience_us`, or for longer if it had been reading.
 fn has_stalled<R: Ring>(connection: &mut Connection, now_us: u64, patience_us: u64) -> bool {
-    if !connection.is_stalled(now_us, SHORT_PATIENCE_US / 4) {
-        return false;
-    }
-    let (socket, since_us) = (connection.transport.socket(), connection.sending_since_us);
-    let Some((_, earlier_bytes)) = connection.socket_sample.filter(|(sampled_us, _)| *sampled_us >= since_us) else {
-        connection.socket_sample = Some((now_us, R::queued_bytes(socket)));
-        return false;
-    };
-    if !connection.is_stalled(now_us, patience_us) {
-        return false;
-    }
-    let has_read = R::queued_bytes(socket) < earlier_bytes;
-    if has_read {
-        (connection.sending_since_us, connection.progress_us) = (now_us, now_us);
-    }
-    !has_read
+    sample::<R>(connection, now_us);
+    connection.transport.is_sending() && connection.reading.is_some_and(|it| it.has_stalled(now_us, patience_us))
+}
+
+/// True if requests have waited for an account for as long as they may.
+fn is_overdue(core: &Core, account: Account) -> bool {
+    let wait = WaitReason::of(account).and_then(|reason| core.cache.waits.hold(reason));
+    wait.and_then(|wait| wait.until_us).is_some_and(|until_us| until_us <= core.now.mono_us)
 }
 
 /// Closes the largest client that does not read its replies, and all large ones if the account overflows.
 #[cold]
-fn close_unread<R: Ring>(core: &mut Core, ring: &mut R) {
+fn close_unread<R: Ring>(core: &mut Core) {
     let (now_us, mut largest) = (core.now.mono_us, None);
-    let overflow_us = core.pressure.overflow_since_us.map(|since_us| now_us - since_us);
+    let (overflows, is_overdue) =
+        (core.cache.waits.held().contains(WaitReason::Replies), is_overdue(core, Account::Replies));
     core.pressure.largest_unread_bytes = 0;
     for index in core.connections.slots() {
-        let is_holder = |it: &&mut Connection| it.unread_bytes > 0 && it.state != State::Closing;
-        let Some(connection) = core.connections.at(index).filter(is_holder) else { continue };
+        let Some(connection) = core.connections.at(index).filter(|it| it.unread_bytes > 0 && !it.is_closing()) else {
+            continue;
+        };
         let bytes = connection.unread_bytes;
         core.pressure.largest_unread_bytes = core.pressure.largest_unread_bytes.max(bytes);
-        let is_urgent = overflow_us.is_some() && bytes >= LARGE_BYTES && !connection.may_overdraw;
+        let is_urgent = overflows && bytes >= LARGE_BYTES && !connection.may_overdraw;
         let is_writing = connection.may_overdraw && now_us - connection.active_us < PATIENCE_US;
         let patience_us = if is_urgent { SHORT_PATIENCE_US } else { PATIENCE_US };
-        let is_stalled = !is_writing && has_stalled::<R>(connection, now_us, patience_us);
+        let is_stalled = has_stalled::<R>(connection, now_us, patience_us) && !is_writing;
         if is_stalled && is_urgent {
-            close(core, ring, index, CloseReason::TotalOutputLimit);
-        } else if is_stalled || is_urgent && overflow_us >= Some(HELD_US_MAX) {
-            largest = largest.max(Some((bytes, index)));
+            close(core, index, CloseReason::TotalOutputLimit);
+        } else if is_stalled || is_urgent && is_overdue {
+            largest = largest.max(Some((is_stalled, bytes, index)));
         }
     }
-    if let Some((_, index)) = largest {
-        close(core, ring, index, CloseReason::TotalOutputLimit);
+    if let Some((is_stalled, _, index)) = largest {
+        close(core, index, if is_stalled { CloseReason::TotalOutputLimit } else { CloseReason::LargestHolder });
     }
 }
 
-/// Closes the stalled clients for which `bytes_of` is not 0. Without any, closes the largest if others wait too long.
+/// Closes the stalled holders of an account, and the largest of all cores if requests have waited too long. Even if
+/// none waits, the first happens sooner with `is_urgent`, and the second with `is_excessive`.
 #[cold]
-fn close_readers<R: Ring>(core: &mut Core, ring: &mut R, bytes_of: impl Fn(&Connection) -> usize) {
-    let (now_us, mut has_closed, mut largest) = (core.now.mono_us, false, None);
+fn close_readers<R: Ring>(core: &mut Core, account: Account, [is_urgent, is_excessive]: [bool; 2]) {
+    let (now_us, total) = (core.now.mono_us, core.pressure.holders.of(account));
+    let patience_us = if total.has_waiters || is_urgent { SHORT_PATIENCE_US } else { PATIENCE_US };
+    let closed_id = Some(total.largest.1).filter(|_| (total.has_waiters || is_excessive) && is_overdue(core, account));
     for index in core.connections.slots() {
-        let is_holder = |it: &&mut Connection| bytes_of(it) > 0 && it.state != State::Closing;
-        let Some(connection) = core.connections.at(index).filter(is_holder) else { continue };
-        if has_stalled::<R>(connection, now_us, SHORT_PATIENCE_US) {
-            has_closed |= close(core, ring, index, CloseReason::TotalOutputLimit);
-        } else if connection.transport.is_sending() {
-            largest = largest.max(Some((bytes_of(connection), index)));
+        let Some(connection) = core.connections.at(index).filter(|it| holders::bytes_of(it, account) > 0) else {
+            continue;
+        };
+        if has_stalled::<R>(connection, now_us, patience_us) {
+            close(core, index, CloseReason::TotalOutputLimit);
+        } else if connection.reading.is_some() && connection.client.map(|it| core.cache.session(it).id()) == closed_id {
+            close(core, index, CloseReason::LargestHolder);
         }
-    }
-    let held_us_max = if core.cache.holds_writes() { WRITES_HELD_US_MAX } else { HELD_US_MAX };
-    // During a snapshot, writes may be waiting for that instead.
-    let is_overdue =
-        !has_closed && core.pressure.held_us(now_us) >= held_us_max && core.cache.saves.current().is_none();
-    if let Some((_, index)) = largest.filter(|_| is_overdue) {
-        close(core, ring, index, CloseReason::TotalOutputLimit);
     }
 }
 
 /// Closes the clients that have stopped in the middle of a request or a large transaction, or take too long for it.
 #[cold]
-fn close_senders<R: Ring>(core: &mut Core, ring: &mut R) {
+fn close_senders(core: &mut Core) {
     let now_us = core.now.mono_us;
     for index in core.connections.slots() {
         let Some(connection) = core.connections.at(index) else { continue };
@@ -125,22 +150,26 @@ fn close_senders<R: Ring>(core: &mut Core, ring: &mut R) {
             Grant::Unbounded => true,
         };
         if is_holder && is_late && !waits_for_server {
-            close(core, ring, index, CloseReason::StalledRequest);
+            close(core, index, CloseReason::StalledRequest);
         }
     }
 }
 
-/// Returns false if the connection is exempt or already closing.
-fn close<R: Ring>(core: &mut Core, ring: &mut R, index: u32, reason: CloseReason) -> bool {
-    let is_closable = |it: &&mut Connection| it.state != State::Closing && it.lane != Lane::Internal;
-    let Some(connection) = core.connections.at(index).filter(is_closable) else { return false };
-    connection.abort(ring, reason);
+/// Closes a client that holds memory of a full account, unless it is exempt.
+pub(super) fn close(core: &mut Core, index: u32, reason: CloseReason) {
+    let Some(connection) = core.connections.at(index).filter(|it| !it.is_closing() && it.lane != Lane::Internal) else {
+        return;
+    };
+    connection.close_asap = true;
+    connection.set_close_reason(reason);
     core.counters.evicted_clients += 1;
     if let Some(client) = connection.client {
-        let is_sender = reason == CloseReason::StalledRequest;
-        core.cache
-            .note_incident(if is_sender { Incident::StalledRequest } else { Incident::OutputBuffersFull }, client);
+        let incident = match reason {
+            CloseReason::StalledRequest => Incident::StalledRequest,
+            CloseReason::LargestHolder => Incident::LargestHolder,
+            _ => Incident::OutputBuffersFull,
+        };
+        core.cache.note_incident(incident, client);
     }
-    core.mark_dirty(index);
-    true
+    core.drain(index);
 }

@@ -7,7 +7,7 @@ use uring::Ring;
 
 use crate::connection::transport::Receiving;
 use crate::connection::{CloseReason, Connection, Grant, State};
-use crate::reactor::clients::{lifecycle, long_replies, reserve, unauthenticated};
+use crate::reactor::clients::{lifecycle, long_replies, progress, reserve, stalls, unauthenticated};
 use crate::reactor::core::Core;
 
 /// A client that is paused for unread replies and has read nothing for this long gets higher buffer limits, unless
@@ -22,15 +22,18 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
         return;
     }
     core.refresh_client_stats(index);
+    progress::inspect(core, index);
     reserve::enforce_timeout(core, index);
     unauthenticated::enforce_timeout(core, index);
     let (now_us, is_output_full) = (core.now.mono_us, core.is_output_full());
     let Some(connection) = core.connections.at(index) else { return };
+    stalls::sample::<R>(connection, now_us);
     let client = connection.client;
     let session_is = |is: fn(&Session) -> bool| client.is_some_and(|client| is(core.cache.session(client)));
     connection.is_subscriber = session_is(Session::is_subscriber);
     // A client that is waiting for the server is not idle.
     let is_exempt = connection.is_subscriber
+        || connection.replies.is_waiting() && !connection.paused
         || connection.is_parked
         || connection.on_run_list
         || connection.grant == Grant::Waiting
@@ -58,7 +61,12 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
         connection.extend_limits();
         core.counters.stalled_resumes += 1;
     }
-    if connection.replies.hurry(now_us.saturating_sub(long_replies::PATIENCE_US)) || must_probe || must_extend {
+    // With the estimate for the rest, which is up to half of the output limit, this stays below that limit.
+    let ahead_bytes = core.limits.reply_bytes_max() / 4;
+    if connection.replies.hurry(now_us.saturating_sub(long_replies::PATIENCE_US), ahead_bytes)
+        || must_probe
+        || must_extend
+    {
         core.mark_dirty(index);
     }
     enforce_soft_limit(core, ring, index);
@@ -69,7 +77,7 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
 fn rearm_receive<R: Ring>(connection: &mut Connection, ring: &mut R, now_us: u64) {
     // A send that completed after the last input proves that the client is still there. On a Unix socket it does not:
     // the receive can also miss a half-close, and sends still succeed after that.
-    let is_unanswered = connection.is_unix || connection.active_us >= connection.progress_us;
+    let is_unanswered = connection.is_unix || connection.is_broken || connection.active_us >= connection.progress_us;
     // `received_bytes` omits an incomplete TLS record.
     let may_have_input = connection.received_bytes > 0 || connection.transport.is_encrypted();
     let has_new_input = may_have_input && connection.active_us >= connection.rearmed_us;

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use cache::{Account, Incident};
+use cache::{Account, Incident, WaitReason};
 use cluster::NodeId;
 use protocol::{Arg, Request, Version};
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
@@ -23,6 +23,11 @@ pub fn send(core: &mut Core, to: NodeId, recipient: Recipient, request: &Forward
         Recipient::Client(target) => (core.client(target.token.slot), target.caller.version()),
         Recipient::Job(token, version, _) => (core.client(token.slot), *version),
     };
+    if let Recipient::Client(target) = &recipient
+        && let Some(connection) = core.connections.get(target.token)
+    {
+        connection.in_flight.reason = Some(WaitReason::Node);
+    }
     let may_relay = !client.is_some_and(|client| core.cache.session(client).is_peer());
     let key = LinkKey { node: to, protocol: request.format.protocol(version), may_relay };
     let pending =

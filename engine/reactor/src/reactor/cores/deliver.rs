@@ -149,7 +149,9 @@ fn deliver_each(
             core.deliver(token, route.slot, &envelope.bytes[range], std::iter::empty());
             continue;
         };
-        if extras.late.binary_search(&route.index).is_err() {
+        if let Ok(at) = extras.late.binary_search_by_key(&route.index, |(index, _)| *index) {
+            core.connections.get(token).into_iter().for_each(|it| it.in_flight.reason = Some(extras.late[at].1));
+        } else {
             // The position of a spliced value is strictly inside its reply. Repeats share the value.
             let before = |position: usize| extras.splices.partition_point(|spliced| spliced.at < position);
             let splices = extras.splices[before(range.start)..before(range.end)].iter();

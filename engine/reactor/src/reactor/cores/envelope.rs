@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cache::{Attachment, Caller, Grants, Prepared};
+use cache::{Attachment, Caller, Grants, Prepared, WaitReason};
 use mesh::TicketCell;
 use protocol::{Arg, Spliced};
 use uring::Token;
@@ -86,8 +86,8 @@ pub(super) struct Extras {
     pub splices: Vec<Spliced>,
     /// The hot key copies that requests have asked for.
     pub grants: Grants,
-    /// The indexes, ascending, of the requests whose replies follow later.
-    pub late: Vec<u32>,
+    /// The indexes, ascending, of the requests whose replies follow later, and what they wait for.
+    pub late: Vec<(u32, WaitReason)>,
     /// How many of them wait for the SSD. The sender counts those as still in flight.
     pub cold_count: usize,
     /// How many commands of a round have replies that follow later.

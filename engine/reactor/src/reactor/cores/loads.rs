@@ -1,12 +1,15 @@
 //! Connection counts and memory use of all cores, for assigning new connections and for server-wide limits.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use cache::{Account, AccountBytes, CoreId};
 
 /// A figure that has changed by this much makes even quiet cores review their accounts.
 const ANNOUNCED_BYTES: u64 = 32 * 1024;
+
+/// The accounts that clients hold by not reading.
+pub const HELD_ACCOUNTS: [Account; 3] = [Account::Replies, Account::Messages, Account::RemovedValues];
 
 /// The client load of each core. All clones share the same counters.
 // Arc and atomics: accessed on connect, on disconnect and once per millisecond, and by large requests.
@@ -18,6 +21,34 @@ pub struct Loads {
     totals: Arc<Totals>,
     /// The size of the one request that may exceed the bound of its account; 0 if there is none.
     unbounded_bytes: Arc<AtomicUsize>,
+    /// For each core, in the order of `HELD_ACCOUNTS`. Only used while one of those is filling up.
+    holdings: Arc<Mutex<Vec<[Holdings; HELD_ACCOUNTS.len()]>>>,
+}
+
+/// What the clients of one core, or of all, hold of an account.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holdings {
+    /// The clients that hold anything.
+    pub count: u64,
+    /// What they hold. Shared values count for each.
+    pub bytes: u64,
+    /// The part of `bytes` that belongs to clients who read steadily.
+    pub steady_bytes: u64,
+    /// What the largest holder has, and its ID.
+    pub largest: (u64, u64),
+    /// A request waits for the account.
+    pub has_waiters: bool,
+}
+
+impl Holdings {
+    /// Adds those of other clients.
+    pub fn add(&mut self, other: Holdings) {
+        self.count += other.count;
+        self.bytes += other.bytes;
+        self.steady_bytes += other.steady_bytes;
+        self.largest = self.largest.max(other.largest);
+        self.has_waiters |= other.has_waiters;
+    }
 }
 
 /// What a core tells the others about its memory. Each figure is summed over the cores.
@@ -37,12 +68,14 @@ pub struct MemoryLoad {
     pub overdrawn_bytes: u64,
     /// The unread replies of its largest client.
     pub largest_unread_bytes: u64,
+    /// Its messages that have yet to reach the cores of their subscribers.
+    pub in_transit_bytes: u64,
     /// 1 if it is taking a snapshot.
     pub snapshots: u64,
 }
 
 impl MemoryLoad {
-    const LEN: usize = Account::ALL.len() + 7;
+    const LEN: usize = Account::ALL.len() + 8;
 
     fn figures(&mut self) -> impl Iterator<Item = &mut u64> {
         let MemoryLoad {
@@ -53,6 +86,7 @@ impl MemoryLoad {
             waiting_bytes,
             overdrawn_bytes,
             largest_unread_bytes,
+            in_transit_bytes,
             snapshots,
         } = self;
         accounts.0.iter_mut().chain([
@@ -62,6 +96,7 @@ impl MemoryLoad {
             waiting_bytes,
             overdrawn_bytes,
             largest_unread_bytes,
+            in_transit_bytes,
             snapshots,
         ])
     }
@@ -96,7 +131,17 @@ impl Loads {
     /// Creates the counters for `core_count` cores without clients.
     pub fn new(core_count: usize) -> Loads {
         let open = (0..core_count).map(|_| AtomicUsize::new(0)).collect();
-        Loads { open, lingering: Arc::default(), totals: Arc::default(), unbounded_bytes: Arc::default() }
+        let holdings = Arc::new(Mutex::new(vec![Default::default(); core_count]));
+        Loads { open, lingering: Arc::default(), totals: Arc::default(), unbounded_bytes: Arc::default(), holdings }
+    }
+
+    /// Replaces a core's holdings in the account at index `at` of `HELD_ACCOUNTS`, and returns those of all cores.
+    pub fn exchange_holdings(&self, core: CoreId, at: usize, own: Holdings) -> Holdings {
+        let (mut cores, mut total) =
+            (self.holdings.lock().unwrap_or_else(PoisonError::into_inner), Holdings::default());
+        cores[core.index()][at] = own;
+        cores.iter().for_each(|holdings| total.add(holdings[at]));
+        total
     }
 
     /// Replaces a core's part of the totals with `own`, and returns the total of all other cores.

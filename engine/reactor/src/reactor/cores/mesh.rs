@@ -769,6 +769,11 @@ impl Mesh {
         self.port().map(MeshPort::facts).unwrap_or_default()
     }
 
+    /// True if a task to another core has not been answered.
+    pub fn awaits_answers(&self) -> bool {
+        self.unanswered > 0
+    }
+
     /// True if a request or task to another core has not been answered.
     pub fn awaits_replies(&self) -> bool {
         let is_settled = |port: &MeshPort| port.peers().all(|peer| port.is_settled(peer));

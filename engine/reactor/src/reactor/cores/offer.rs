@@ -10,7 +10,7 @@ fn may_offer(core: &Core) -> bool {
     core.cache.allows_stand_in()
         && core.loans.is_idle()
         && core.mesh.is_at_rest()
-        && core.disk_waiters.is_empty()
+        && core.waiters.have_all_run()
         && core.replication.unflushed_batches.is_empty()
         && !(core.has_snapshot_work() | core.stopping | core.pressure.needs_polling)
         // Only the owner's thread turns off the allocator's cache for that.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cache::{Attachment, Cache, Caller, CoreId, Grants, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE, SerialPosition};
+use cache::{Attachment, Cache, Caller, CoreId, Grants, LARGE_REPLY_BYTES, Outcome, Queue, SerialPosition, WaitReason};
 use mesh::TicketCell;
 use protocol::{ArgBuffer, Reply, Request};
 use uring::Token;
@@ -29,7 +29,7 @@ pub struct Scratch {
     replies: Encoded,
     ends: Vec<[u8; 4]>,
     /// The requests that wait for the SSD or a script, each with its queue.
-    cold: Vec<(u64, Waiter)>,
+    cold: Vec<(Queue, Waiter)>,
 }
 
 /// What the requests of an envelope have in common.
@@ -89,7 +89,9 @@ fn execute_as<const IS_PLAIN: bool>(core: &mut Core, envelope: &mut Envelope, fr
                 cache.execute_for(&sender.1, &entry.prepared, request, &mut reply)
             };
             if !matches!(outcome, Outcome::Done) {
-                late.push(ends.len() as u32 - 1);
+                let reason =
+                    if let Outcome::Queued { queue, .. } = outcome { queue.reason() } else { WaitReason::Script };
+                late.push((ends.len() as u32 - 1, reason));
                 *has_extras = true;
                 let waiters = waiters_for(core, &shared, (entry, ends.len() - 1), sender, request);
                 wait(core, outcome, waiters, attachment, cold);
@@ -134,7 +136,7 @@ fn finish(core: &mut Core, envelope: &mut Envelope, scratch: &mut Scratch) {
     envelope.put_replies(&mut scratch.replies, &scratch.ends);
     if !scratch.cold.is_empty() {
         envelope.extras_mut().cold_count = scratch.cold.len();
-        std::mem::take(&mut scratch.cold).into_iter().for_each(|(key, waiter)| core.wait_for_disk(key, waiter));
+        std::mem::take(&mut scratch.cold).into_iter().for_each(|(queue, waiter)| core.enqueue(queue, waiter));
     }
     scratch.entries.clear();
     scratch.senders.clear();
@@ -206,20 +208,22 @@ fn wait(
     outcome: Outcome,
     waiters: Vec<Waiter>,
     mut attachment: Option<Attachment>,
-    cold: &mut Vec<(u64, Waiter)>,
+    cold: &mut Vec<(Queue, Waiter)>,
 ) {
     assert_eq!(core.cache.shards.core(), core.id(), "a stand-in runs no request that may wait");
     let mut waiters = waiters.into_iter();
     match outcome {
-        Outcome::OnDisk { key, .. } => {
-            // Later requests for this key have to queue after this one.
-            core.cache.fetches.add_awaited(key);
+        Outcome::Queued { queue: queue @ Queue::Origin(_), .. } => waiters.for_each(|it| core.enqueue(queue, it)),
+        Outcome::Queued { queue, .. } => {
+            if let Queue::Ssd(key) = queue {
+                // Later requests for this key have to queue after this one.
+                core.cache.fetches.add_awaited(key);
+            }
             for mut waiter in waiters {
                 waiter.attachment = attachment.take().map(Box::new);
-                cold.push((key, waiter));
+                cold.push((queue, waiter));
             }
         }
-        Outcome::Deferred { flight, .. } => waiters.for_each(|waiter| core.flight_waiters.push(flight, waiter)),
         Outcome::Job(job) => core.forwarded_script = waiters.next().map(|waiter| (waiter, job)),
         _ => unreachable!("a routed request is not routed again"),
     }
@@ -253,7 +257,7 @@ fn execute_slow(
     reply: &mut Reply<'_>,
 ) -> Outcome {
     let Some(attachment) = attachment.filter(|_| !cache.scripts.awaits_lock()) else {
-        return Outcome::OnDisk { key: SCRIPT_QUEUE, is_silent: false };
+        return Outcome::queued(Queue::Script);
     };
     loop {
         let outcome = cache.execute_attached((caller, attachment), &entry.prepared, request, reply);

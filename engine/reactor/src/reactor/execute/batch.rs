@@ -240,13 +240,9 @@ fn follow_up(core: &mut Core, index: u32, prepared: &Prepared, request: Request<
         }
         Outcome::OtherCore { core: to, is_silent } => forward_to_core(core, index, prepared, request, to, is_silent),
         Outcome::OtherNode { node: to, is_silent } => forward_to_node(core, index, prepared, request, to, is_silent),
-        Outcome::OnDisk { key, is_silent } => {
+        Outcome::Queued { queue, is_silent } => {
             let Some(target) = core.reserve_reply(index, None, is_silent) else { return };
-            core.wait_for_disk(key, Waiter::new(core.id(), target, prepared, request));
-        }
-        Outcome::Deferred { flight, is_silent } => {
-            let Some(target) = core.reserve_reply(index, None, is_silent) else { return };
-            core.flight_waiters.push(flight, Waiter::new(core.id(), target, prepared, request));
+            core.enqueue(queue, Waiter::new(core.id(), target, prepared, request));
         }
         Outcome::FanOut(plan) => fan_out::execute(core, index, prepared, request, &plan),
     }

@@ -183,12 +183,9 @@ fn run_local(core: &mut Core, prepared: &Prepared, request: Request<'_>, destina
     let encoded = if is_direct { connection.replies.tail() } else { &mut scratch };
     let mut reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, caller.version());
     let outcome = core.cache.execute_for(&caller, prepared, request, &mut reply);
-    if let Outcome::OnDisk { key, .. } = outcome {
+    if let Outcome::Queued { queue, .. } = outcome {
         let Some(target) = destination.reserve(core) else { return };
-        core.wait_for_disk(key, Waiter::new(core.id(), target, prepared, request));
-    } else if let Outcome::Deferred { flight, .. } = outcome {
-        let Some(target) = destination.reserve(core) else { return };
-        core.flight_waiters.push(flight, Waiter::new(core.id(), target, prepared, request));
+        core.enqueue(queue, Waiter::new(core.id(), target, prepared, request));
     } else if let Some(slot) = destination.sum {
         let token = connection.token();
         core.deliver(token, slot, &scratch.bytes, std::iter::empty());

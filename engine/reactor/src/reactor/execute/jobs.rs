@@ -3,7 +3,7 @@
 //! Only the first job in a connection's queue, its front job, runs. When it finishes, its reply and those queued after
 //! it can be sent. A job that needs answers or shards from other cores runs again once they have arrived.
 
-use cache::{Cache, CoreId, Job, JobState, OwnedRequest, Prepared, Reroute, TaskResult};
+use cache::{CoreId, JobState, OwnedRequest, Prepared, Reroute, TaskResult};
 use protocol::Reply;
 use uring::Token;
 
@@ -24,15 +24,14 @@ pub fn run(core: &mut Core) {
     if core.mesh.is_frozen && !core.stopping {
         return;
     }
-    if core.wakes_seen != core.cache.wakes() {
-        core.wakes_seen = core.cache.wakes();
-        core.unpark();
+    if core.cache.waits.has_due() {
+        core.wake_waiting();
     }
     if core.jobs.is_empty() {
         return;
     }
     core.periodic.note_event();
-    core.budget.begin_phase(usize::from(core.long_replies.has_work(&core.pressure)));
+    core.budget.begin_phase(usize::from(core.long_replies.has_work()));
     let began_ns = core.cache.stopwatch_ns();
     let mut jobs = std::mem::take(&mut core.jobs);
     jobs.retain(|&index| {
@@ -67,7 +66,7 @@ pub fn run_on_loan(core: &mut Core, index: u32) {
 /// Runs one step of a connection's front job.
 pub fn run_front(core: &mut Core, index: u32) {
     let Some(connection) = core.connections.at(index) else { return };
-    if connection.state == State::Closing || connection.close_asap || connection.awaits_loan {
+    if connection.is_closing() || connection.awaits_loan {
         return;
     }
     if connection.in_flight.round == core.mesh.round() {
@@ -102,8 +101,8 @@ fn run_step(core: &mut Core, index: u32) {
     let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, core.cache.session(client).version());
     let state = core.cache.run_job(client, job, &mut reply.for_connection(reply_bytes_max));
     connection.awaits_loan = matches!(state, JobState::Borrows { .. });
-    connection.is_parked = matches!(state, JobState::Parked | JobState::Asleep);
-    connection.close_asap |= core.stopping && connection.is_parked && awaits_cancelled_snapshot(job, &core.cache);
+    connection.is_parked = matches!(state, JobState::Waits(_));
+    connection.job_tick = core.tick;
     if let Some(rest) = job.take_reroute() {
         reroute(core, index, encoded, &rest);
         return effects::apply(core);
@@ -126,12 +125,7 @@ fn run_step(core: &mut Core, index: u32) {
             core.pause_if_unread(index);
             core.jobs.push(index);
         }
-        // Avoid a duplicate entry: a job that was woken individually, not by `unpark`, is still in `parked`.
-        JobState::Parked if !connection.on_parked_list => {
-            connection.on_parked_list = true;
-            core.parked.push(token);
-        }
-        JobState::Parked | JobState::Asleep => {}
+        JobState::Waits(wait) => core.waiting.add(connection, wait.reason),
         JobState::Done | JobState::Close => {
             connection.replies.job_done(encoded);
             if state == JobState::Close {
@@ -155,12 +149,6 @@ fn end_step(core: &mut Core, index: u32, state: JobState) {
         core.mark_dirty(index);
     }
     effects::apply(core);
-}
-
-/// True if a job waits for a snapshot that will not begin, because the server is shutting down.
-#[cold]
-fn awaits_cancelled_snapshot(job: &Job, cache: &Cache) -> bool {
-    job.is_fetching() && job.awaits_snapshot() && cache.saves.current().is_none()
 }
 
 /// Requests a loan for a request that had to wait for other cores, if more follow it. They are likely to alternate

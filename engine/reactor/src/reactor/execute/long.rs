@@ -1,5 +1,7 @@
 //! The last phase of a tick: steps of long replies, and further steps of the commands that compute.
 
+use cache::WaitReason;
+
 use crate::reactor::core::Core;
 use crate::reactor::execute::{effects, jobs};
 
@@ -32,15 +34,17 @@ fn compute_step(core: &mut Core) -> bool {
 
 /// Returns false if no reply is due.
 fn write_step(core: &mut Core) -> bool {
-    let Some(token) = core.long_replies.next(&core.pressure) else { return false };
+    let Some(token) = core.long_replies.next() else { return false };
     let is_output_full = core.is_output_full();
     let Some(connection) = core.connections.get(token) else { return true };
     let Some(pieces) = connection.replies.pieces() else { return true };
-    if core.pressure.overflow_since_us.is_some() && pieces.due(is_output_full).is_some_and(|it| it.is_about_to_grow()) {
-        core.long_replies.wait(token);
+    pieces.is_scheduled = false;
+    if core.cache.waits.held().contains(WaitReason::Replies)
+        && pieces.due(is_output_full).is_some_and(|it| it.is_about_to_grow())
+    {
+        core.waiting.add(connection, WaitReason::Replies);
         return true;
     }
-    pieces.is_scheduled = false;
     let has_output = pieces.write_step(&mut core.cache);
     if !connection.transport.is_sending() {
         // The client waits for the server, so it is neither idle nor stalled.

@@ -1,6 +1,6 @@
 //! Runs a slow script in slices, one per tick, and borrows other cores' shards when it needs them.
 
-use cache::{FinishedRead, ReadOutcome, SCRIPT_QUEUE, ScriptState};
+use cache::{Queue, ScriptState};
 use protocol::Reply;
 use uring::Token;
 
@@ -69,8 +69,8 @@ pub fn release_waiters(core: &mut Core) {
     }
     // The waiters may start scripts, which must not use shards that were borrowed for another.
     let may_run = !core.cache.is_held_by_script() && !core.cache.shards.is_borrowing();
-    if may_run && core.disk_waiters.has_queue(SCRIPT_QUEUE) {
+    if may_run && core.waiters.has_queue(Queue::Script) {
         core.cache.scripts.retry_lock();
-        resume::after_read(core, FinishedRead { key: SCRIPT_QUEUE, outcome: ReadOutcome::Changed });
+        resume::after_script(core);
     }
 }

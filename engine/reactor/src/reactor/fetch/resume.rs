@@ -1,8 +1,6 @@
 //! Resumes waiting requests once their values have been fetched, and sends each reply to its client's core.
 
-use std::collections::VecDeque;
-
-use cache::{Chunk, FinishedRead, Outcome, RecordEnd, SCRIPT_QUEUE};
+use cache::{Chunk, FinishedRead, Outcome, Queue, RecordEnd};
 use protocol::Reply;
 
 use crate::connection::replies::Encoded;
@@ -16,77 +14,91 @@ use crate::reactor::replication::ReplicationEvent;
 const REPLIES_PER_TICK_MAX: usize = 512;
 
 /// Runs the requests that were waiting for a key's SSD read, in order. Stops early if one needs another read of that
-/// key. Those that were waiting for a script run while the budget lasts.
+/// key.
 pub fn after_read(core: &mut Core, arrival: FinishedRead) {
-    let Some(mut queue) = core.disk_waiters.queues.remove(&arrival.key) else { return };
+    let queue = Queue::Ssd(arrival.key);
+    core.cache.begin_batch();
+    while let Some(waiter) = core.waiters.pop(queue) {
+        if let Some(waiter) = run(core, queue, waiter, Some(arrival)) {
+            core.waiters.put_back(queue, waiter);
+            break;
+        }
+    }
+    core.cache.end_batch();
+    core.cache.shards.drop_cold_read();
+    if !core.waiters.has_queue(queue) {
+        core.cache.fetches.remove_awaited(arrival.key);
+    }
+    effects::apply(core);
+}
+
+/// Runs the requests that were waiting for a script, in order, while the budget lasts.
+pub fn after_script(core: &mut Core) {
     core.cache.begin_batch();
     let until_ns = core.cache.last_reading_ns() + core.limits.budget_ns;
-    // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
-    let mut skipped = VecDeque::new();
-    while let Some(mut waiter) = queue.pop_front() {
-        if !core.cache.has_busy_data() {
-            core.cache.shards.begin_record(waiter.position, waiter.batch.is_some());
-        }
-        let mut encoded = Encoded::default();
-        let Waiter { target, prepared, request, attachment, .. } = &mut waiter;
-        let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, target.caller.version());
-        let (cache, mut reply) = (&mut core.cache, reply.for_connection(core.limits.reply_bytes_max()));
-        let outcome = match attachment {
-            Some(it) => {
-                request.with(|request| cache.execute_attached((&target.caller, it), prepared, request, &mut reply))
-            }
-            None => cache.execute_fetched(&target.caller, prepared, request, arrival, &mut reply),
-        };
-        match outcome {
-            Outcome::OnDisk { key: SCRIPT_QUEUE, .. } if arrival.key == SCRIPT_QUEUE && cache.is_refusing() => {
-                skipped.push_back(waiter);
+    let mut kept = Vec::new();
+    while let Some(waiter) = core.waiters.pop(Queue::Script) {
+        if let Some(waiter) = run(core, Queue::Script, waiter, None) {
+            kept.push(waiter);
+            // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
+            if core.cache.is_refusing() {
                 continue;
             }
-            Outcome::OnDisk { key, .. } if key == arrival.key => {
-                queue.push_front(waiter);
-                break;
-            }
-            // After a SWAPDB, the request refers to a different item, so it moves to that item's queue.
-            Outcome::OnDisk { key, .. } => {
-                core.cache.fetches.add_awaited(key);
-                core.disk_waiters.queues.entry(key).or_default().push_back(waiter);
-                continue;
-            }
-            _ => {}
+            break;
         }
-        core.disk_waiters.held_bytes -= waiter.request.held_bytes();
-        core.replication.unflushed_batches.extend(waiter.batch.take());
-        if waiter.from != core.id() {
-            core.mesh.report_cold_done(waiter.from);
-        }
-        match outcome {
-            Outcome::Deferred { flight, .. } => core.flight_waiters.push(flight, waiter),
-            Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
-            _ => send_reply(core, &waiter, encoded),
-        }
-        let is_late = arrival.key == SCRIPT_QUEUE && core.cache.last_reading_ns() > until_ns;
-        if is_late && !queue.is_empty() && !core.cache.scripts.has_slow_script() && !core.cache.is_refusing() {
+        let is_late = core.cache.last_reading_ns() > until_ns && core.waiters.has_queue(Queue::Script);
+        if is_late && !core.cache.scripts.has_slow_script() && !core.cache.is_refusing() {
             core.cache.scripts.keep_queuing();
             core.has_script_backlog = true;
             break;
         }
     }
-    skipped.into_iter().rev().for_each(|waiter| queue.push_front(waiter));
+    kept.into_iter().rev().for_each(|waiter| core.waiters.put_back(Queue::Script, waiter));
     core.cache.end_batch();
-    core.cache.shards.drop_cold_read();
-    if queue.is_empty() {
-        core.cache.fetches.remove_awaited(arrival.key);
-    } else {
-        core.disk_waiters.queues.insert(arrival.key, queue);
-    }
     effects::apply(core);
+}
+
+/// Runs a request from `queue`. Returns it if it has to stay in that queue.
+fn run(core: &mut Core, queue: Queue, mut waiter: Waiter, arrival: Option<FinishedRead>) -> Option<Waiter> {
+    if !core.cache.has_busy_data() {
+        core.cache.shards.begin_record(waiter.position, waiter.batch.is_some());
+    }
+    let mut encoded = Encoded::default();
+    let Waiter { target, prepared, request, attachment, .. } = &mut waiter;
+    let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, target.caller.version());
+    let (cache, caller, mut reply) =
+        (&mut core.cache, &target.caller, reply.for_connection(core.limits.reply_bytes_max()));
+    let outcome = match (attachment, arrival) {
+        (Some(it), _) => request.with(|request| cache.execute_attached((caller, it), prepared, request, &mut reply)),
+        (None, Some(arrival)) => cache.execute_fetched(caller, prepared, request, arrival, &mut reply),
+        (None, None) => request.with(|request| cache.execute_for(caller, prepared, request, &mut reply)),
+    };
+    match outcome {
+        Outcome::Queued { queue: next, .. } if next == queue => return Some(waiter),
+        // After a SWAPDB, for example, the request refers to a different item.
+        Outcome::Queued { queue: next @ (Queue::Ssd(_) | Queue::Script), .. } => {
+            core.enqueue(next, waiter);
+            return None;
+        }
+        _ => {}
+    }
+    core.replication.unflushed_batches.extend(waiter.batch.take());
+    if waiter.from != core.id() {
+        core.mesh.report_cold_done(waiter.from);
+    }
+    match outcome {
+        Outcome::Queued { queue, .. } => core.enqueue(queue, waiter),
+        Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
+        _ => send_reply(core, &waiter, encoded),
+    }
+    None
 }
 
 /// Propagates the parts of writes that wait for an abandoned script. They will never run, but their other parts have,
 /// and they do not depend on the data. Their clients get no reply.
 pub fn propagate_waiting_parts(core: &mut Core) {
     core.flush_journal();
-    for waiter in core.disk_waiters.queues.get_mut(&SCRIPT_QUEUE).into_iter().flatten() {
+    for waiter in core.waiters.behind_script() {
         // The batch is complete once this is dropped, after the part has been sent.
         let Some(_batch) = waiter.batch.take() else { continue };
         let Waiter { target, ref request, position, .. } = *waiter;
@@ -100,13 +112,13 @@ pub fn propagate_waiting_parts(core: &mut Core) {
 
 /// Answers a bounded number of the requests whose flights have completed.
 pub fn after_flights(core: &mut Core) {
-    if !core.flight_waiters.poll(&mut core.cache) {
+    if !core.waiters.poll(&mut core.cache) {
         return;
     }
     core.cache.begin_batch();
     let (mut replies, bytes_max) = (0, core.limits.reply_bytes_max());
     while replies < REPLIES_PER_TICK_MAX
-        && let Some((waiter, encoded, length)) = core.flight_waiters.answer_next(&mut core.cache, bytes_max)
+        && let Some((waiter, encoded, length)) = core.waiters.answer_next(&mut core.cache, bytes_max)
     {
         replies += 1 + length / LONG_BYTES;
         send_reply(core, &waiter, encoded);

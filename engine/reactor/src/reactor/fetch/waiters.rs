@@ -1,8 +1,9 @@
-//! Queues of requests that wait for a value. They are kept by the core that owns the key, for clients of any core.
+//! Queues of waiting requests. They are kept by the core that owns the key, for clients of any core.
 //!
 //! ```text
-//! Outcome::OnDisk     --> the key's queue    --the SSD read completes--> executed again, in order
-//! Outcome::Deferred --> the flight's queue --the flight completes----> answered from its result
+//! Queue::Ssd     --the read completes-----> executed again, in order
+//! Queue::Script  --the shards are free----> executed again, in order
+//! Queue::Origin  --the flight completes---> answered from its result
 //! ```
 //!
 //! Invariants
@@ -15,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cache::{Attachment, Cache, CoreId, Flight, FlightId, OwnedRequest, Prepared, SerialPosition};
+use cache::{Attachment, Cache, CoreId, Flight, OwnedRequest, Prepared, Queue, SerialPosition};
 use hashbrown::HashMap;
 use mesh::TicketCell;
 use protocol::{Reply, Request, Spliced};
@@ -55,41 +56,12 @@ impl Waiter {
     }
 }
 
-/// Requests waiting for SSD reads, by key hash.
+/// The queues of one core.
 #[derive(Debug, Default)]
-pub struct DiskWaiters {
-    pub(super) queues: HashMap<u64, VecDeque<Waiter>>,
-    pub(super) held_bytes: usize,
-}
-
-impl DiskWaiters {
-    /// Adds a request to the end of the queue for `key`.
-    pub fn push(&mut self, key: u64, waiter: Waiter) {
-        self.held_bytes += waiter.request.held_bytes();
-        // Most keys have a single waiter.
-        self.queues.entry(key).or_insert_with(|| VecDeque::with_capacity(1)).push_back(waiter);
-    }
-
-    /// True if no request is waiting.
-    pub fn is_empty(&self) -> bool {
-        self.queues.is_empty()
-    }
-
-    /// True if a request is waiting for `key`.
-    pub fn has_queue(&self, key: u64) -> bool {
-        self.queues.contains_key(&key)
-    }
-
-    /// Bytes allocated for the waiting requests.
-    pub fn held_bytes(&self) -> usize {
-        self.held_bytes
-    }
-}
-
-/// Requests waiting for flights, which fetch a value from an origin or from a client that holds a lease.
-#[derive(Debug, Default)]
-pub struct FlightWaiters {
-    queues: HashMap<FlightId, VecDeque<Waiter>>,
+pub struct Waiters {
+    queues: HashMap<Queue, VecDeque<Waiter>>,
+    /// The requests that have yet to run, and those that only lack their reply.
+    counts: [usize; 2],
     /// Completed flights, each with its requests that are still unanswered (at least one).
     completed: VecDeque<(Arc<Flight>, VecDeque<Waiter>)>,
     /// The most recent long replies for the flight at the front of `completed`, kept so that identical replies can
@@ -98,14 +70,49 @@ pub struct FlightWaiters {
     held_bytes: usize,
 }
 
-impl FlightWaiters {
-    /// Adds a request to the queue of the flight that it has joined.
-    pub fn push(&mut self, flight: FlightId, waiter: Waiter) {
+impl Waiters {
+    /// Adds a request to the end of a queue.
+    pub fn push(&mut self, queue: Queue, waiter: Waiter) {
         self.held_bytes += waiter.held_bytes();
-        self.queues.entry(flight).or_insert_with(|| VecDeque::with_capacity(1)).push_back(waiter);
+        self.counts[usize::from(matches!(queue, Queue::Origin(_)))] += 1;
+        // Most queues have a single request.
+        self.queues.entry(queue).or_insert_with(|| VecDeque::with_capacity(1)).push_back(waiter);
     }
 
-    /// Bytes allocated for the waiting requests. Zero only if there are none.
+    /// Takes the first request of a queue whose requests have yet to run.
+    pub(super) fn pop(&mut self, queue: Queue) -> Option<Waiter> {
+        let waiters = self.queues.get_mut(&queue)?;
+        let waiter = waiters.pop_front().expect("empty queues are removed");
+        if waiters.is_empty() {
+            self.queues.remove(&queue);
+        }
+        (self.held_bytes, self.counts[0]) = (self.held_bytes - waiter.held_bytes(), self.counts[0] - 1);
+        Some(waiter)
+    }
+
+    /// Undoes `pop`.
+    pub(super) fn put_back(&mut self, queue: Queue, waiter: Waiter) {
+        (self.held_bytes, self.counts[0]) = (self.held_bytes + waiter.held_bytes(), self.counts[0] + 1);
+        self.queues.entry(queue).or_default().push_front(waiter);
+    }
+
+    /// The requests that wait for a script.
+    pub(super) fn behind_script(&mut self) -> impl Iterator<Item = &mut Waiter> {
+        self.queues.get_mut(&Queue::Script).into_iter().flatten()
+    }
+
+    /// True if no request waits for the SSD or a script.
+    #[inline]
+    pub fn have_all_run(&self) -> bool {
+        self.counts[0] == 0
+    }
+
+    /// True if a request is in `queue`.
+    pub fn has_queue(&self, queue: Queue) -> bool {
+        !self.have_all_run() && self.queues.contains_key(&queue)
+    }
+
+    /// Bytes allocated for the waiting requests.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }
@@ -113,7 +120,7 @@ impl FlightWaiters {
     /// True if `poll` may find something.
     #[inline]
     pub fn needs_polling(&self, cache: &Cache) -> bool {
-        cache.flights.is_active() | (self.held_bytes > 0)
+        cache.flights.is_active() | (self.counts[1] > 0)
     }
 
     /// The longest that the core may sleep before it polls again.
@@ -123,8 +130,10 @@ impl FlightWaiters {
 
     /// Collects the flights that have completed. Returns true if requests can be answered now.
     pub(super) fn poll(&mut self, cache: &mut Cache) -> bool {
-        let FlightWaiters { queues, completed, .. } = self;
-        cache.poll_origins(|flight| completed.extend(queues.remove(&flight.id()).map(|queue| (flight, queue))));
+        let Waiters { queues, completed, .. } = self;
+        cache.poll_origins(|flight| {
+            completed.extend(queues.remove(&Queue::Origin(flight.id())).map(|queue| (flight, queue)))
+        });
         self.is_ready(cache)
     }
 
@@ -145,7 +154,7 @@ impl FlightWaiters {
             self.shared.clear();
             self.completed.pop_front();
         }
-        self.held_bytes -= waiter.held_bytes();
+        (self.held_bytes, self.counts[1]) = (self.held_bytes - waiter.held_bytes(), self.counts[1] - 1);
         Some((waiter, encoded, length))
     }
 

@@ -15,7 +15,7 @@ use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
 use reactor::{Clock, HostClock};
 use status::text::printable;
-use status::{ClientEntry, CommandEntry, HotKey, KeyLists, Permitted};
+use status::{ClientEntry, CommandEntry, HotKey, KeyLists, Permitted, WaitEntry};
 
 use super::endpoints::{Endpoints, Refusal};
 
@@ -76,11 +76,22 @@ pub(super) fn lists(reports: &[KeyReport], login: &Login, renames: &Renames) -> 
         client: entry.request.address.clone(),
         client_name: shown(entry.request.client_name.as_bytes()),
     });
+    let mut waiting = Vec::from_iter(reports.iter().flat_map(|report| &report.waiting));
+    waiting.sort_by_key(|client| client.rank());
+    let waiting = waiting.into_iter().map(|client| WaitEntry {
+        id: client.id,
+        client: shown(client.address.as_bytes()),
+        client_name: shown(client.name.as_bytes()),
+        reason: client.wait.reason.name().to_owned(),
+        holder: client.wait.holder.map(|holder| holder.to_string()).unwrap_or_default(),
+        duration_us: client.waited_us,
+    });
     KeyLists {
         hot_keys: permitted(login, renames, Command::HotkeysTop, hot),
         largest_keys: permitted(login, renames, Command::PinionBigkeys, largest),
         slow_commands: permitted(login, renames, Command::SlowlogGet, slow),
         clients: permitted(login, renames, Command::ClientList, clients(reports).into_iter()),
+        waiting_clients: permitted(login, renames, Command::ClientList, waiting),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The derived and labelled metric families of every server.
 
-use cache::{CommandReport, CoreReport, PINION_VERSION, Report, TierReport};
+use cache::{CommandReport, CoreReport, PINION_VERSION, Report, TierReport, WaitReason};
 use l2::Rejection;
 use status::{PrimaryLink, Problem, ReplicaLink};
 
@@ -25,6 +25,12 @@ pub(super) const FAMILIES: &[Family] = &[
         "pinion_memory_effective_limit_bytes",
         "Memory limit minus resident memory that is not accounted for.",
         |r| only(r.usage.effective_limit_bytes as f64),
+    ),
+    labelled(
+        "reason",
+        metric("pinion_waiting_clients", "Clients whose next request waits.", |r| {
+            one(WaitReason::ALL.map(|reason| (reason.name(), r.waiting_clients[reason as usize] as f64)))
+        }),
     ),
     labelled(
         "part",

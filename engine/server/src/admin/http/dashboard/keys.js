@@ -3,7 +3,7 @@
 // The password is kept only in this module. It is sent again only after it has been accepted, and is dropped at the
 // first refusal, because the server counts each wrong one as a failed login.
 
-/** @import { ClientEntry, CommandEntry, HotKey, KeyLists, LargeKey, Permitted } from './types.js' */
+/** @import { ClientEntry, CommandEntry, HotKey, KeyLists, LargeKey, Permitted, WaitEntry } from './types.js' */
 import { showAdvice } from './advice.js';
 import { RequestError, fetchAdvice, fetchKeys } from './api.js';
 import { byId, cardHead, html, icon, meter, render, table, withCode } from './dom.js';
@@ -108,6 +108,7 @@ function showLists(lists) {
     card('largest-keys', cardHead('Largest keys'), lists.largest_keys, largestKeys, 'No large keys'),
     card('clients', cardHead('Busiest clients', 'By host and name'), lists.clients, clients, 'No clients'),
     card('slow-commands', cardHead('Slow commands', 'Newest first'), lists.slow_commands, slowCommands, 'None logged'),
+    card('waiting-clients', cardHead('Waiting clients', 'Longest first'), lists.waiting_clients, waits, 'Nobody waits'),
   );
 }
 
@@ -153,6 +154,20 @@ function clients(entries) {
       count(connections),
       meter(requests / entries[0].requests),
       compact(requests),
+    ]),
+  );
+}
+
+/** @param {WaitEntry[]} entries */
+function waits(entries) {
+  return table(
+    [['ID', '.muted'], ['Client', '.wide'], ['Waits for', ''], ['Holder', '.muted.optional'], ['Waited', '.number']],
+    entries.map((entry) => [
+      String(entry.id),
+      [html('span.key', entry.client), entry.client_name && html('span.key.client', entry.client_name)],
+      entry.reason,
+      entry.holder,
+      latency(entry.duration_us),
     ]),
   );
 }

@@ -71,8 +71,11 @@
  *   client_name: string}} CommandEntry
  * @typedef {{host: string, name: string, user: string, command: string, connections: number,
  *   requests: number}} ClientEntry
+ * @typedef {{id: number, client: string, client_name: string, reason: string, holder: string,
+ *   duration_us: number}} WaitEntry
  * @typedef {{hot_keys: Permitted<HotKey>, largest_keys: Permitted<LargeKey>,
- *   slow_commands: Permitted<CommandEntry>, clients: Permitted<ClientEntry>}} KeyLists
+ *   slow_commands: Permitted<CommandEntry>, clients: Permitted<ClientEntry>,
+ *   waiting_clients: Permitted<WaitEntry>}} KeyLists
  */
 
 /**
