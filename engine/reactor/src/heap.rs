@@ -8,6 +8,9 @@
 //!
 //! Returning pages takes 100 to 400 us per megabyte, so a core returns those of a larger block in steps, between ticks.
 //!
+//! Each core's thread has its own pages, and defragmentation copies a value into them. That frees memory only if the
+//! value was there before, so a thread that works for another core allocates in that core's `Home`.
+//!
 //! Invariants
 //! - A spare, and a block that is being returned, is a live jemalloc allocation with no other owner.
 //! - A spare is reused only for a size that needs at least as many pages, so a value never holds unused pages.
@@ -15,9 +18,13 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::{CStr, c_int, c_uint};
 use std::ptr::{NonNull, null_mut};
 
 use rustix::mm::{Advice, madvise};
+use tikv_jemalloc_sys::{
+    MALLOCX_ALIGN, MALLOCX_ARENA, MALLOCX_TCACHE, MALLOCX_ZERO, mallctl, mallocx, rallocx, sdallocx,
+};
 use tikv_jemallocator::Jemalloc;
 
 /// The smallest block that is kept as a spare. Smaller ones are kept by jemalloc's own thread cache.
@@ -47,10 +54,64 @@ thread_local! {
     static RETURNING: Returning = const {
         Returning { blocks: [const { Cell::new(None) }; _], bytes: Cell::new(0), bytes_max: Cell::new(0) }
     };
+    /// jemalloc's flags for the `Home` that this thread is in; 0 for its own.
+    static HOME_FLAGS: Cell<c_int> = const { Cell::new(0) };
 }
 
 /// jemalloc, with spares on the threads that call `trim_spares`.
 pub struct Heap;
+
+/// The jemalloc arena of a core's thread, with a cache of freed blocks for the other threads that allocate in it. Until
+/// `maintain` has been called, they use their own.
+#[derive(Debug, Default)]
+pub struct Home {
+    flags: c_int,
+    cache: c_uint,
+}
+
+impl Home {
+    /// Call regularly on the core's thread. Defragmentation needs the cached blocks as gaps.
+    pub fn maintain(&mut self, is_defragmenting: bool) {
+        if self.flags == 0
+            && let (Some(arena), Some(cache)) = (read_number(c"thread.arena"), read_number(c"tcache.create"))
+        {
+            *self = Home { flags: MALLOCX_ARENA(arena as usize) | MALLOCX_TCACHE(cache as usize), cache };
+        } else if self.flags != 0 && is_defragmenting {
+            let cache = (&raw mut self.cache).cast();
+            // SAFETY: this control takes the number of a cache that no thread is using, which `&mut self` ensures.
+            unsafe { mallctl(c"tcache.flush".as_ptr(), null_mut(), null_mut(), cache, size_of::<c_uint>()) };
+        }
+    }
+
+    /// Runs `work` with this thread's allocations in this home.
+    #[inline(always)]
+    pub fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        struct Leave;
+        impl Drop for Leave {
+            #[inline(always)]
+            fn drop(&mut self) {
+                HOME_FLAGS.set(0);
+            }
+        }
+        HOME_FLAGS.set(self.flags);
+        let _leave = Leave;
+        work()
+    }
+}
+
+/// Reads one of jemalloc's controls of type `unsigned`.
+fn read_number(name: &CStr) -> Option<c_uint> {
+    let (mut number, mut bytes): (c_uint, _) = (0, size_of::<c_uint>());
+    // SAFETY: the name is NUL-terminated, and jemalloc writes at most `bytes` bytes.
+    let status = unsafe { mallctl(name.as_ptr(), (&raw mut number).cast(), &raw mut bytes, null_mut(), 0) };
+    (status == 0).then_some(number)
+}
+
+/// jemalloc's flags for a block, if this thread is in another core's home.
+#[inline]
+fn home_flags(layout: Layout) -> Option<c_int> {
+    Some(HOME_FLAGS.get()).filter(|flags| *flags != 0).map(|flags| flags | MALLOCX_ALIGN(layout.align()))
+}
 
 /// Frees this thread's spares that have been unused since the previous call, and sets the limit on spares from
 /// `memory_bytes`, the core's share of `maxmemory`.
@@ -114,12 +175,13 @@ pub fn limit_glibc_arenas() {
 pub fn set_thread_cache(mut is_on: bool) {
     let (name, value) = (c"thread.tcache.enabled".as_ptr(), (&raw mut is_on).cast());
     // SAFETY: the name is NUL-terminated, and this control takes one `bool`, which is valid during the call.
-    let status = unsafe { tikv_jemalloc_sys::mallctl(name, null_mut(), null_mut(), value, size_of::<bool>()) };
+    let status = unsafe { mallctl(name, null_mut(), null_mut(), value, size_of::<bool>()) };
     debug_assert_eq!(status, 0);
 }
 
 // SAFETY: every block comes from jemalloc with the requested layout and has one owner. A spare is removed from the list
-// before it is returned, and is added only by `dealloc`, whose caller gives up the block.
+// before it is returned, and is added only by `dealloc`, whose caller gives up the block. A home's cache is used only
+// during `Home::enter`, and so by one thread at a time.
 unsafe impl GlobalAlloc for Heap {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -129,14 +191,19 @@ unsafe impl GlobalAlloc for Heap {
             return start.as_ptr();
         }
         // SAFETY: the caller guarantees a valid layout.
-        unsafe { Jemalloc.alloc(layout) }
+        unsafe { home_flags(layout).map_or_else(|| Jemalloc.alloc(layout), |it| mallocx(layout.size(), it).cast()) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
         if layout.size() < SPARE_BYTES_MIN {
             // SAFETY: the caller gives up a jemalloc block with this layout.
-            unsafe { Jemalloc.dealloc(start, layout) };
+            unsafe {
+                match home_flags(layout) {
+                    Some(flags) => sdallocx(start.cast(), layout.size(), flags),
+                    None => Jemalloc.dealloc(start, layout),
+                }
+            }
         } else if !keep(start, layout) {
             // SAFETY: as above.
             unsafe { free_large(start, layout) };
@@ -146,13 +213,23 @@ unsafe impl GlobalAlloc for Heap {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller guarantees a valid layout.
-        unsafe { Jemalloc.alloc_zeroed(layout) }
+        unsafe {
+            match home_flags(layout) {
+                Some(flags) => mallocx(layout.size(), flags | MALLOCX_ZERO).cast(),
+                None => Jemalloc.alloc_zeroed(layout),
+            }
+        }
     }
 
     #[inline]
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         // SAFETY: the caller guarantees a valid new size, and a jemalloc block with this layout.
-        unsafe { Jemalloc.realloc(start, layout, bytes) }
+        unsafe {
+            match home_flags(layout) {
+                Some(flags) => rallocx(start.cast(), bytes, flags).cast(),
+                None => Jemalloc.realloc(start, layout, bytes),
+            }
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use crate::pace::coalesce::{Coalescer, Sample};
 use crate::pace::late::Counters;
 use crate::pace::pulse::Pulse;
 use crate::reactor::core::Core;
+use crate::reactor::cores::offer;
 use crate::reactor::periodic::SWEEP_EVERY_US;
 
 /// How often a core publishes its accounted memory, for comparison with the RSS.
@@ -218,6 +219,7 @@ impl<'a> Maintenance<'a> {
             self.note_change(core);
         }
         heap::set_thread_cache(!core.cache.shards.memory().is_defragmenting());
+        offer::maintain_home(core);
         self.beat();
         std::mem::replace(&mut self.preemptions, usage.involuntary_switches) < self.preemptions
     }

@@ -11,7 +11,7 @@ pub mod loan_table;
 pub mod loans;
 pub mod mesh;
 pub mod message;
-pub(super) mod offer;
+pub(crate) mod offer;
 mod order;
 pub mod part;
 mod pool;

@@ -52,3 +52,10 @@ pub fn take_back(core: &mut Core) -> bool {
     core.mesh.part = Some(part);
     true
 }
+
+/// Call with each sweep of a real core, on its thread.
+pub fn maintain_home(core: &mut Core) {
+    if let Some(part) = &mut core.mesh.part {
+        part.home.maintain(core.cache.shards.memory().is_defragmenting());
+    }
+}

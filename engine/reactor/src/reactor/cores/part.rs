@@ -14,6 +14,7 @@
 use cache::{CoreId, CoreSet, Shards};
 use mesh::{Port, Received};
 
+use crate::heap::Home;
 use crate::reactor::cores::inbound::{Inbound, Message};
 use crate::reactor::cores::message::{LoanMessage, MeshMessage};
 use crate::reactor::replication::ReplicationSink;
@@ -57,6 +58,8 @@ pub struct Part {
     /// `None` while they are lent.
     pub(super) shards: Option<Box<Shards>>,
     pub(super) ends: Ends,
+    /// Where a stand-in allocates the owner's values.
+    pub(super) home: Home,
     pub(super) sink: Option<Box<dyn ReplicationSink>>,
     /// The borrower to which a stand-in has lent the shards.
     pub(super) lent_to: Option<CoreId>,
@@ -80,6 +83,7 @@ impl Part {
         Part {
             shards: None,
             ends: Ends { inbound: Inbound::new(port.core_count()), port },
+            home: Home::default(),
             sink: None,
             lent_to: None,
             wakes_at_ms: 0,

@@ -85,7 +85,9 @@ fn stand_in<R: Ring>(core: &mut Core, ring: &mut R, (owner, mut part): (CoreId, 
     part.was_claimed = true;
     loop {
         core.mesh.pause();
-        let is_done = work_on(core, &mut part, work);
+        let mut home = std::mem::take(&mut part.home);
+        let is_done = home.enter(|| work_on(core, &mut part, work));
+        part.home = home;
         core.mesh.publish_for(&mut part.ends.port, ring);
         core.mesh.pause();
         if !is_done {
