@@ -15,6 +15,7 @@
 //! Absent on purpose: concurrent clients, pub/sub, and commands that describe the server instead of its data.
 
 mod accepted;
+mod boundaries;
 mod compare;
 mod generate;
 mod play;
@@ -66,6 +67,10 @@ pub struct Options {
 /// Runs the seeds; an error if a reply or a dataset differs in a way that is not accepted.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let mut servers = Servers::start(options)?;
+    for cores in options.cores.map_or(1..=2, |cores| cores..=cores).filter(|_| options.family.is_none()) {
+        let count = boundaries::run(&mut servers.pair(cores))?;
+        println!("boundaries, cores {cores}: {count} replies agree");
+    }
     let (grammar, mut summary) = (Grammar::parse(options.family.as_deref()), Summary::new(options.seeds.count()));
     for seed in (0..options.seeds.count()).map(|index| options.seeds.at(index)) {
         let outcome = run_seed(options, seed, &grammar, &mut servers, &mut summary);
