@@ -31,6 +31,11 @@ pub struct DiskFetches {
     pub(crate) fault_count: u64,
     /// The items that they had refused because the disk was behind, at the last sample.
     pub(crate) busy_count: u64,
+    /// The items that were too large, and those that a full index has displaced, at the last sample.
+    pub(crate) oversized_count: u64,
+    pub(crate) displaced_count: u64,
+    /// Since when reads have had no room, because values that cannot be sent yet fill it. By `Cache::ssd_time_us`.
+    pub(crate) blocked_since_us: Option<u64>,
     /// The drops of transfers, and the keys on the SSD, at the last sample.
     pub(crate) transfer_drops: u64,
     pub(crate) key_count: u64,
@@ -49,6 +54,8 @@ pub struct DiskFetches {
 pub(crate) enum FetchMode {
     /// For a whole request, which must not overtake requests that are queued on any of its keys.
     Request,
+    /// The same, but only the heads of large values are read.
+    Description,
     /// For a command of a running script or transaction.
     Nested,
     /// The command runs without its keys: start no reads, and discard the SSD version of those that it may change.
@@ -93,6 +100,8 @@ impl DiskFetches {
             shards.set_window(items);
             self.key_count = tiers.key_count;
             self.dropped_count = tiers.stats.evicted + tiers.stats.displaced;
+            (self.oversized_count, self.displaced_count) =
+                (tiers.stats.refused[l2::Rejection::Size as usize], tiers.stats.displaced);
             self.fault_count = tiers.stats.errors + tiers.stats.damaged;
             let refused = l2::Rejection::ALL.into_iter().zip(tiers.stats.refused);
             self.busy_count = refused.filter(|(reason, _)| reason.is_temporary()).map(|(_, count)| count).sum();
@@ -166,11 +175,17 @@ impl DiskFetches {
             }
             return false;
         }
-        self.has_queue(shards, mode, id) || shards.fetch(&key, may_change)
+        self.has_queue(shards, mode, id)
+            || if mode == FetchMode::Description {
+                shards.fetch_description(&key)
+            } else {
+                shards.fetch(&key, may_change)
+            }
     }
 
     fn has_queue(&self, shards: &Shards, mode: FetchMode, id: u64) -> bool {
-        self.is_awaited(id) || mode == FetchMode::Request && shards.is_awaited_by_lender(id)
+        self.is_awaited(id)
+            || matches!(mode, FetchMode::Request | FetchMode::Description) && shards.is_awaited_by_lender(id)
     }
 
     /// Records that a request is queued on a key, so that later requests queue after it.

@@ -299,7 +299,7 @@ with_cache_settings! { define_settings {
         l2_size: u64 = "0" in Memory { range: L2_BYTES_MIN..=L2_BYTES_MAX, zero: true }, AtStart;
 
         /// Expected average size of an item, key and value. It sizes the index, which takes about 11 bytes of memory
-        /// per item.
+        /// per item. Sizes above 16kb count as 16kb.
         l2_item_size: u64 = "1kb" in Memory { range: 64..=MIB, zero: false }, AtStart;
 
         /// Fails at startup if the disk has less space than l2-size, instead of using what is available.
@@ -312,7 +312,7 @@ with_cache_settings! { define_settings {
         /// accessed since it was stored. 1 admits every item.
         l2_seen_min: u8 = "1" in Unsigned::<u8>(1..=255), AtStart;
 
-        /// Maximum bytes written per second, to limit SSD wear. 0 means no limit.
+        /// Maximum bytes written per second by all cores together, to limit SSD wear. 0 means no limit.
         l2_write_rate: u64 = "0" in Memory { range: MIB..=LONG_MAX, zero: true }, AtStart;
 
         /// Microseconds that a read may be queued for the SSD before the key is treated as a miss. "auto" tolerates

@@ -412,6 +412,16 @@ pub struct Ssd {
     pub read_us: u64,
     /// Reads arrive faster than the disk serves them.
     pub is_overloaded: bool,
+    /// Items written in the last minute.
+    pub admitted: u64,
+    /// Items dropped in the last minute because they were too large.
+    pub oversized: u64,
+    /// The same because the index was full.
+    pub displaced: u64,
+    /// The same because the disk was behind.
+    pub late: u64,
+    /// The same because of `l2-write-rate`.
+    pub throttled: u64,
 }
 
 /// A read-through template. Counts cover the last 3 s, or the last 10 s if those had few queries.

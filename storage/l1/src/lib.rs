@@ -45,7 +45,7 @@ pub use eviction::{Balance, Decision, NewItem, Order, Policy};
 pub use heap::Object;
 pub use log::Queue;
 pub use memory::{
-    Growth, HUGE_LIMIT_BYTES_MIN, LIMIT_BYTES_MIN, LargeValues, Memory, MemoryBudget, MemoryOptions, NoRoom,
+    Growth, HUGE_LIMIT_BYTES_MIN, Handover, LIMIT_BYTES_MIN, LargeValues, Memory, MemoryBudget, MemoryOptions, NoRoom,
     Statistics, Usage,
 };
 pub use raw::{ArenaMappings, Prefault, prefetch};

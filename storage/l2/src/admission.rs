@@ -7,12 +7,14 @@
 //! Cheap checks come first. Rejecting an item cannot leave an outdated copy on the SSD, because the key's last write
 //! already invalidated any copy there.
 
+use crate::budget::Budget;
+
 /// The admission limits.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionOptions {
     /// Items with a shorter remaining TTL are not worth a write, in milliseconds.
     pub ttl_ms_min: u64,
-    /// The write budget in bytes per second; `None` for no limit.
+    /// The limit on the writes of all tiers that share a `Budget`, in bytes per second; `None` for no limit.
     pub bytes_per_second: Option<u64>,
     /// How many times a key must be evicted from memory before it is admitted. An item that was accessed while in
     /// memory needs no repeat.
@@ -90,7 +92,6 @@ const SKETCH_ROWS: usize = 2;
 const SKETCH_BITS: u32 = 16;
 /// All counts are halved after this many items, so that old popularity fades.
 const SKETCH_AGES_AFTER: u32 = 4 << SKETCH_BITS;
-const MS_PER_SECOND: u64 = 1000;
 
 /// The admission state of one tier.
 #[derive(Debug)]
@@ -99,15 +100,13 @@ pub(crate) struct Admission {
     /// The rows of a Count-Min sketch of how often each key was offered.
     sketch: Box<[u8]>,
     counted: u32,
-    /// Bytes that may be written now.
-    tokens: u64,
-    refilled_ms: u64,
+    pub budget: Budget,
 }
 
 impl Admission {
     pub fn new(options: AdmissionOptions) -> Admission {
         let sketch = vec![0; SKETCH_ROWS << SKETCH_BITS].into_boxed_slice();
-        Admission { options, sketch, counted: 0, tokens: options.bytes_per_second.unwrap_or(0), refilled_ms: 0 }
+        Admission { options, sketch, counted: 0, budget: Budget::default() }
     }
 
     /// Memory use in bytes.
@@ -150,14 +149,15 @@ impl Admission {
         least
     }
 
-    fn spend(&mut self, bytes: u64, now_ms: u64) -> Result<(), Rejection> {
-        let Some(rate) = self.options.bytes_per_second else { return Ok(()) };
-        let passed_ms = now_ms.saturating_sub(self.refilled_ms).min(MS_PER_SECOND);
-        self.refilled_ms = now_ms;
-        // The bucket holds at most one second's budget.
-        self.tokens = (self.tokens + rate * passed_ms / MS_PER_SECOND).min(rate);
-        self.tokens = self.tokens.checked_sub(bytes).ok_or(Rejection::Budget)?;
-        Ok(())
+    /// Counts a write against the write rate.
+    pub fn spend(&self, bytes: u64, now_ms: u64) -> Result<(), Rejection> {
+        let fits = self.options.bytes_per_second.is_none_or(|rate| self.budget.try_write(bytes, rate, now_ms));
+        if fits { Ok(()) } else { Err(Rejection::Budget) }
+    }
+
+    /// Like `spend`, for the padding of a write.
+    pub fn spend_anyway(&self, bytes: u64) {
+        self.options.bytes_per_second.into_iter().for_each(|_| self.budget.add_write(bytes));
     }
 }
 

@@ -150,6 +150,13 @@ pub(crate) fn parse(bytes: &[u8], tag_bytes: usize) -> Option<Frame<'_>> {
     Some(Frame { id: number(8)?, epoch: number(24)?, part, record, value, bytes: bytes_for(payload_bytes, tag_bytes) })
 }
 
+/// The ID and size of the chunk that `bytes` seem to start with. Nothing is verified.
+pub(crate) fn chunk_at(bytes: &[u8], tag_bytes: usize) -> Option<(u64, usize)> {
+    let (payload_bytes, ..) =
+        layout(bytes).filter(|(bytes, _, part)| *part == Part::Chunk && *bytes <= FRAME_BYTES_MAX)?;
+    Some((u64::from_le_bytes(*bytes.get(CHECK_BYTES..)?.first_chunk()?), bytes_for(payload_bytes, tag_bytes)))
+}
+
 /// The payload size, record size and part that a frame's header states.
 fn layout(bytes: &[u8]) -> Option<(usize, usize, Part)> {
     let field = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u32::from_le_bytes);

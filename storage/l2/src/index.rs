@@ -8,7 +8,7 @@
 //! - At most one slot of a bucket pair has a given tag (the low 16 bits of the key's ID), so inserting a key always
 //!   replaces its older copy.
 //! - Every change is a single write of one 64-bit word, so a killed process leaves the index consistent.
-//! - When a bucket pair is full, an insert drops its least-hit item. That only causes a cache miss.
+//! - When a bucket pair is full, an insert drops an item without a hit if it can. That only causes a cache miss.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
@@ -85,7 +85,7 @@ impl Index {
     pub fn insert(&self, words: &Words, id: u64, slot: Slot) -> (usize, Option<Slot>) {
         let own = self.position(words, id).map(|(at, _)| at);
         let free = || self.words_of(id).find(|at| words.get(*at) == 0);
-        let coldest = || self.words_of(id).min_by_key(|at| Slot(words.get(*at)).hits());
+        let coldest = || self.words_of(id).min_by_key(|at| Slot(words.get(*at)).heat());
         let at = own.or_else(free).or_else(coldest).expect("a pair has slots");
         let before = Slot::of(words.get(at));
         words.set(at, slot.0);

@@ -29,6 +29,7 @@
 
 mod admission;
 mod bans;
+mod budget;
 mod cipher;
 mod frame;
 mod geometry;
@@ -47,6 +48,7 @@ mod tier;
 
 pub use admission::{AdmissionOptions, Rejection};
 pub use bans::BAN_WORDS;
+pub use budget::Budget;
 pub use cipher::DataKey;
 pub use frame::FRAME_BYTES_MAX;
 pub use geometry::{BLOCK_BYTES, FILE_BYTES_MAX, Geometry, PIECE_BYTES, REGION_BYTES_MAX};
@@ -57,6 +59,6 @@ pub use stats::Stats;
 pub use stream::WriteId;
 pub use superblock::{KEYS_MAX, SUPERBLOCKS_BYTES, Superblock, SuperblockError, VERSION, WrappedKey};
 pub use tier::{
-    DiskOp, Fetched, Item, LargeItem, LookUp, Offer, PieceWrite, ReadBudget, ReadId, Step, Tier, TierOptions, Walk,
-    id_of, words_for,
+    DiskOp, Fetched, Item, LargeItem, LookUp, MovedKeys, Offer, PieceWrite, QUEUED_BYTES_MIN, ReadBudget, ReadId,
+    ReadRoom, SizeLimits, Step, Tier, TierOptions, Walk, id_of, words_for,
 };

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  oldest --read the hit parts---> items hit since they were written --> moved to the `Reinserted` stream,
-//!                                                                        with their hit count reset
+//!                                                                        as if they had no hit
 //!                                  the rest                          --> removed from the index
 //!  all moved items written, no read in flight --> clean
 //! ```
@@ -14,7 +14,7 @@
 
 use item::Record;
 
-use crate::frame::{self, Frame};
+use crate::frame::{self, Frame, Part};
 use crate::geometry::{BLOCK_BYTES, PIECE_BYTES};
 use crate::slot::Slot;
 use crate::stream::Kind;
@@ -52,9 +52,12 @@ pub(crate) struct Reclaim {
 
 impl Tier {
     /// Advances reclaim and the writes of large values without waiting. Call it once per iteration of the owner's loop.
-    pub fn advance(&mut self) {
-        if !self.large.is_empty() {
-            self.write_large();
+    pub fn advance(&mut self, now_ms: u64) {
+        if self.moved.is_recording() {
+            self.moved.advance(now_ms);
+        }
+        if !self.queue.is_empty() {
+            self.write_queued(now_ms);
         }
         // The old slots of moved items look stale until their new copies are written.
         if self.sweep.due_words > 0 && self.reclaim.is_none_or(|it| it.offset < self.geometry.region_bytes) {
@@ -70,7 +73,7 @@ impl Tier {
                 self.sealed.pop_front();
                 self.scanned(Reclaim { region, offset: 0, carried_bytes: 0, is_reading: false, is_in_step: true });
                 // A region without hits needs no read, whose completion would lead to the next call.
-                self.advance();
+                self.advance(now_ms);
             }
             return;
         };
@@ -140,9 +143,9 @@ impl Tier {
         let all = self.shared.index.all();
         let count = SWEPT_WORDS.min(self.sweep.due_words).min(all.len() - self.sweep.at);
         for at in all.start + self.sweep.at..all.start + self.sweep.at + count {
-            if Slot::of(self.shared.words.get(at)).is_some_and(|slot| self.generation_of(slot).is_none()) {
+            if let Some(slot) = Slot::of(self.shared.words.get(at)).filter(|slot| self.generation_of(*slot).is_none()) {
                 self.shared.words.set(at, 0);
-                self.stats.evicted += 1;
+                self.stats.evicted += u64::from(!slot.is_chunk());
             }
         }
         self.sweep = Sweep { at: (self.sweep.at + count) % all.len(), due_words: self.sweep.due_words - count };
@@ -176,14 +179,19 @@ impl Tier {
         let has_budget = carried_bytes + frame.bytes as u32 <= bytes_max;
         let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(frame.epoch, *record, now_ms));
         let is_carried = match record {
-            Some(record) if slot.hits() > 0 && has_budget => {
+            Some(record)
+                if slot.was_hit() && has_budget && self.admission.spend(frame.bytes as u64, now_ms).is_ok() =>
+            {
+                if frame.part != Part::Chunk {
+                    self.moved.add(record.keyspace(), record.key(), frame.id);
+                }
                 self.buffer_item(Kind::Reinserted, (frame.id, frame.part), record, frame.value, Some(slot)).is_some()
             }
             Some(_) | None => false,
         };
         if !is_carried {
             self.unindex_if(frame.id, slot);
-            self.stats.evicted += u64::from(record.is_some());
+            self.stats.evicted += u64::from(record.is_some() && frame.part != Part::Chunk);
         }
         is_carried
     }

@@ -3,26 +3,28 @@
 //! ```text
 //!  63          48 47        44 43  42 41         36 35                                0
 //!  +-------------+------------+------+-------------+----------------------------------+
-//!  |  tag, 16    | generation | hits |   blocks    |  offset in units of 16 bytes, 36 |
+//!  |  tag, 16    | generation | heat |   blocks    |  offset in units of 16 bytes, 36 |
 //!  +-------------+------------+------+-------------+----------------------------------+
 //! ```
 //!
 //! No frame has offset 0, so a zero word is an empty slot. `blocks` is the number of blocks to read, minus one.
 //! `generation` is the region's reuse count modulo 16, so a stale slot from any of the region's previous 15 generations
-//! is recognised without a disk read.
+//! is recognised without a disk read. Of `heat`, the lower bit marks a frame that has had a hit, and the upper one a chunk.
 
 use crate::geometry::{BLOCK_BYTES, OFFSET_BITS, PIECE_BYTES, UNIT_BYTES};
 
 const BLOCKS_SHIFT: u32 = 36;
-const HITS_SHIFT: u32 = 42;
+const HEAT_SHIFT: u32 = 42;
 const GENERATION_SHIFT: u32 = 44;
 const TAG_SHIFT: u32 = 48;
-const HITS_MAX: u64 = 3;
+const HEAT_MAX: u64 = 3;
+const HIT: u64 = 1 << HEAT_SHIFT;
+const CHUNK: u64 = 2 << HEAT_SHIFT;
 const BLOCKS_MAX: u64 = (PIECE_BYTES / BLOCK_BYTES) as u64;
 
-const _: () = assert!(BLOCKS_MAX == 1 << (HITS_SHIFT - BLOCKS_SHIFT));
+const _: () = assert!(BLOCKS_MAX == 1 << (HEAT_SHIFT - BLOCKS_SHIFT));
 
-/// The location and hit count of one frame.
+/// The location of one frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Slot(pub u64);
 
@@ -59,18 +61,35 @@ impl Slot {
         ((self.0 >> BLOCKS_SHIFT & (BLOCKS_MAX - 1)) as usize + 1) * BLOCK_BYTES
     }
 
-    /// The hit count, up to 3.
+    /// A full bucket drops the slot for which this is least. That spares chunks, whose loss costs a whole large value.
     #[inline]
-    pub fn hits(self) -> u64 {
-        self.0 >> HITS_SHIFT & HITS_MAX
+    pub fn heat(self) -> u64 {
+        self.0 >> HEAT_SHIFT & HEAT_MAX
     }
 
-    /// This slot with one more hit.
+    /// True if the frame has been read.
+    #[inline]
+    pub fn was_hit(self) -> bool {
+        self.0 & HIT != 0
+    }
+
+    /// This slot after a read.
     #[inline]
     pub fn hit(self) -> Slot {
-        if self.hits() == HITS_MAX { self } else { Slot(self.0 + (1 << HITS_SHIFT)) }
+        Slot(self.0 | HIT)
     }
 
+    /// True if the frame is a chunk, and so no key. In an index of version 0.3, it has had two hits instead.
+    #[inline]
+    pub fn is_chunk(self) -> bool {
+        self.0 & CHUNK != 0
+    }
+
+    /// This slot, for a chunk or for a key.
+    #[inline]
+    pub fn for_chunk(self, is_chunk: bool) -> Slot {
+        Slot(self.0 & !CHUNK | if is_chunk { CHUNK } else { 0 })
+    }
     /// True if the slot may belong to this generation of its region.
     #[inline]
     pub fn may_be_of(self, generation: u64) -> bool {
@@ -83,10 +102,10 @@ impl Slot {
         (self.0 >> TAG_SHIFT) as u16
     }
 
-    /// True if both slots point to the same frame, ignoring hit counts.
+    /// True if both slots point to the same frame, whatever their heat.
     #[inline]
     pub fn is_same(self, other: Slot) -> bool {
-        (self.0 ^ other.0) & !(HITS_MAX << HITS_SHIFT) == 0
+        (self.0 ^ other.0) & !(HEAT_MAX << HEAT_SHIFT) == 0
     }
 }
 
@@ -105,8 +124,8 @@ mod tests {
         let slot = Slot::new(0xabcd_0000_0000_1234, 3 * 4096 + 4080, 32, 0x17);
         assert_eq!((slot.file_offset(), slot.read_bytes(), slot.tag()), (3 * 4096 + 4080, 2 * 4096, 0x1234));
         assert!(slot.may_be_of(7) && !slot.may_be_of(8));
-        let often = slot.hit().hit().hit().hit();
-        assert_eq!((slot.hits(), often.hits(), often.file_offset()), (0, 3, slot.file_offset()));
+        let often = slot.hit().hit().for_chunk(true);
+        assert_eq!((slot.heat(), often.heat(), often.file_offset()), (0, 3, slot.file_offset()));
         assert!(often.is_same(slot) && !often.is_same(Slot::new(1, 4096, 32, 7)));
         assert_eq!(Slot::of(0), None);
     }

@@ -17,6 +17,8 @@
 mod census;
 mod dictionaries;
 mod large;
+mod moved;
+mod queue;
 mod read_budget;
 mod reads;
 mod suspension;
@@ -26,22 +28,26 @@ mod writes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hashbrown::HashMap;
 use item::{Key, Record};
 
 use self::census::Census;
-pub use self::large::LargeItem;
-use self::large::LargeWrite;
+pub use self::large::{LargeItem, SizeLimits};
+pub use self::moved::MovedKeys;
+pub use self::queue::QUEUED_BYTES_MIN;
+use self::queue::Queue;
 use self::read_budget::LargeReads;
-pub use self::read_budget::ReadBudget;
+pub use self::read_budget::{ReadBudget, ReadRoom};
 use self::reads::Read;
 pub use self::reads::{Fetched, LookUp};
 use self::suspension::Suspended;
-use self::walk::{Retained, Scans};
+use self::walk::Retained;
 pub use self::walk::{Step, Walk};
 use crate::admission::{Admission, AdmissionOptions};
+use crate::budget::Budget;
 use crate::cipher::{Cipher, DataKey, TAG_BYTES};
-use crate::frame::{self, FrameAddress};
+use crate::frame::{self, FrameAddress, Part};
 use crate::geometry::{Geometry, whole_blocks};
 use crate::hits::Hits;
 use crate::keyring::Salt;
@@ -159,6 +165,8 @@ pub struct Offer<'a> {
     pub hash: u64,
     /// The value, if it is too long to be inside the record.
     pub value: Option<&'a [u8]>,
+    /// The same value, if it can be kept without a copy.
+    pub shared: Option<&'a Bytes>,
     /// Its access count in memory.
     pub uses: u8,
     /// The caller keeps the item and offers it again if the tier is only behind, so that is not counted as a rejection.
@@ -183,8 +191,7 @@ struct Pending {
     key_slot: u16,
     /// The index slot of the old copy, if reclaim is moving the item.
     carried: Option<Slot>,
-    /// Reclaim is moving the head of a large value, which is read from its old copy meanwhile.
-    is_moved_head: bool,
+    part: Part,
     /// The keyspace that it counts for.
     counted: Option<u16>,
 }
@@ -199,16 +206,18 @@ pub struct Tier {
     /// The salt for generations that this process starts.
     salt: Salt,
     pub(crate) tag_bytes: usize,
-    admission: Admission,
+    pub(crate) admission: Admission,
     pieces_max: usize,
     streams: [Stream; Kind::ALL.len()],
     pending: HashMap<u64, Pending>,
-    /// Values that are being written in chunks, oldest first.
-    pub(crate) large: Vec<LargeWrite>,
-    value_bytes_max: usize,
+    pub(crate) queue: Queue,
+    limits: SizeLimits,
+    /// No value in the file is larger.
+    largest_bytes: usize,
     census: Census,
     held: dictionaries::Held,
-    scans: Scans,
+    /// The keys that scans have to visit apart from the frames.
+    pub moved: MovedKeys,
     has_reclaimed: bool,
     retained: Option<Retained>,
     suspended: Option<Suspended>,
@@ -275,11 +284,12 @@ impl Tier {
             pieces_max: options.admission.pieces_max,
             streams: Default::default(),
             pending: HashMap::new(),
-            large: Vec::new(),
-            value_bytes_max: 0,
+            queue: Queue::default(),
+            limits: SizeLimits::default(),
+            largest_bytes: 0,
             census: Census::default(),
             held: Default::default(),
-            scans: Scans::default(),
+            moved: MovedKeys::default(),
             has_reclaimed: false,
             retained: None,
             suspended: None,
@@ -300,8 +310,19 @@ impl Tier {
             errors: DiskErrors::default(),
             stats: Stats::default(),
         };
+        tier.queue.seed = options.new_era.wrapping_mul(KEYSPACE_FACTOR);
         tier.begin_census();
         tier
+    }
+
+    /// Makes the tier count towards a budget that other tiers share. Call it before any offer or lookup.
+    pub fn share_budget(&mut self, budget: &Budget) {
+        self.admission.budget = budget.clone();
+    }
+
+    /// The budget that the tier counts towards.
+    pub fn budget(&self) -> &Budget {
+        &self.admission.budget
     }
 
     /// Lets the read of an item begin at a multiple of `bytes`, if that divides the block size. Call it before reads.
@@ -356,7 +377,7 @@ impl Tier {
         self.errors.is_off = true;
         self.stats.off = 1;
         self.shared.disown();
-        self.large.clear();
+        self.release_invalid();
         let gone: Vec<u64> = self.pending.keys().copied().collect();
         gone.into_iter().for_each(|id| self.cancel(id));
     }
@@ -390,8 +411,7 @@ impl Tier {
             .sum();
         let writing: usize = self.writing.values().map(|piece| piece.held_bytes()).sum();
         let tables = self.pending.allocation_size() + self.reads.allocation_size() + self.joinable.allocation_size();
-        let large = self.large_bytes() + self.large_reads.held_bytes();
-        let others = large + self.retained.as_ref().map_or(0, Retained::held_bytes);
+        let others = self.moved.held_bytes() + self.retained.as_ref().map_or(0, Retained::held_bytes);
         gathering + writing + tables + others + self.admission.held_bytes() + self.pins.capacity() * size_of::<u32>()
     }
 
@@ -469,7 +489,17 @@ impl Tier {
     /// Drops the tier's copy of a key that is about to change or has a new value in memory. Call it before the change
     /// is acknowledged.
     pub fn invalidate(&mut self, key: &Key<'_>) {
+        self.note_move(key);
         self.forget(id_of(key.keyspace.0, key.place.hash));
+    }
+
+    /// Call before a key leaves its frame for memory.
+    #[inline]
+    fn note_move(&mut self, key: &Key<'_>) {
+        let id = id_of(key.keyspace.0, key.place.hash);
+        if self.moved.is_recording() && (self.holds(id) || self.queue.contains(id)) {
+            self.moved.add(key.keyspace, key.bytes, id);
+        }
     }
 
     /// Like `invalidate`, by key ID.
@@ -478,7 +508,7 @@ impl Tier {
             self.retain(id);
         }
         self.suspended.take_if(|it| it.is_confusable_with(id));
-        self.large.retain(|write| write.id != id);
+        self.release(id);
         self.unindex(id);
         self.cancel(id);
         if let Some(read) = self.joinable.remove(&id)
@@ -527,12 +557,14 @@ impl Tier {
     pub fn ban(&mut self, keyspace: u16, ban: item::Ban<'_>) {
         self.shared.ban(keyspace, ban);
         self.census.has_unknown_losses = true;
+        self.release_invalid();
     }
 
     fn cancel_all(&mut self, is_gone: impl Fn(&Pending) -> bool) {
         let gone: Vec<u64> = self.pending.iter().filter(|(_, pending)| is_gone(pending)).map(|(id, _)| *id).collect();
         gone.iter().for_each(|id| self.retain(*id));
         gone.into_iter().for_each(|id| self.cancel(id));
+        self.release_invalid();
     }
 
     fn name(&mut self) -> u64 {
@@ -565,7 +597,7 @@ impl Tier {
     /// True if no read or write is in flight and nothing is buffered.
     pub fn is_at_rest(&self) -> bool {
         let is_quiet =
-            self.reads.is_empty() && self.writing.is_empty() && self.pending.is_empty() && self.large.is_empty();
+            self.reads.is_empty() && self.writing.is_empty() && self.pending.is_empty() && self.queue.is_empty();
         is_quiet && self.pins.iter().all(|pins| *pins == 0) && self.ops.is_empty()
     }
 }

@@ -125,9 +125,9 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
     }
 
     "SSD tier" {
-        /// The largest value that goes to the SSD. Values above 252 KiB are stored in chunks. Evicting or reading one
-        /// occupies its core for about a millisecond per megabyte, and longer for a collection.
-        l2_max_value_size: u64 = "16mb" in Memory { range: 256 * KIB..=GIB, zero: false }, AnyTime;
+        /// The largest value that goes to the SSD. 0 admits any string, and collections up to 16 MiB: evicting or reading
+        /// a collection occupies its core for a few milliseconds per megabyte.
+        l2_max_value_size: u64 = "0" in Memory { range: 256 * KIB..=GIB, zero: true }, AnyTime;
 
         /// Includes the items on the SSD in snapshots.
         l2_snapshots: bool = "no" in YesNo, AnyTime;

@@ -23,6 +23,8 @@ impl Cache {
         let prefetch_bytes = self.predictor.as_ref().map_or(0, |it| it.successors.held_bytes() / core_count);
         let hot_bytes = self.hot.held_bytes() + self.copies.held_bytes() + prefetch_bytes;
         let (script_bytes, function_bytes) = self.scripts.used_bytes();
+        let [unwritten_bytes, reading_bytes] =
+            if self.fetches.is_on { self.shards.ssd_transit_bytes() } else { [0; 2] };
         for (account, bytes) in [
             (Account::Requests, self.transaction_bytes),
             (Account::Messages, self.pubsub.ledger.count()),
@@ -35,7 +37,7 @@ impl Cache {
             (Account::Logs, self.command_logs.iter().map(CommandLog::held_bytes).sum()),
             (Account::Metadata, observers.keys + hot_bytes + self.shards.local_expiry_bytes()),
             (Account::Metadata, self.shards.dictionaries().held_bytes() / core_count),
-            (Account::Ssd, self.fetches.held_bytes),
+            (Account::Ssd, self.fetches.held_bytes + unwritten_bytes + reading_bytes),
         ] {
             own[account] += bytes as u64;
         }
@@ -48,6 +50,7 @@ impl Cache {
         // One reply or message can exceed its bound many times over, which must not empty the cache.
         accounts.overflow_bytes =
             [Account::Replies, Account::Messages, Account::Pending].map(|it| accounts.own_excess(it)).iter().sum();
+        accounts.overflow_bytes += unwritten_bytes as u64;
         self.dataset.shards.memory_mut().charge(held_bytes - accounts.overflow_bytes);
     }
 

@@ -10,10 +10,8 @@
 //! - A client's requests for the same key run in order: while one waits for the key, later ones queue after it.
 //! - A barrier (a request that later ones must wait for; see `Prepared::is_barrier`) runs only after its client's
 //!   earlier requests have been answered. The server enforces this.
-//! - A command that has waited runs even if the disk fails or times out, and treats unfetched keys as missing. If it
-//!   writes such a key, the version on the SSD never reappears.
-//! - Scripts and transactions never treat an unfetched key as missing. They are refused before they start, or wait.
-
+//! - A read that has waited runs even if the disk times out, and treats unfetched keys as missing.
+//! - Writes, WATCH, scripts and transactions never do. They are refused before they start, or wait.
 use item::Key;
 use keyspace::{CoreSet, DATABASE_COUNT, FinishedRead, ReadOutcome};
 use protocol::{Reply, Request};
@@ -39,7 +37,7 @@ const STREAM_POLL_US: u64 = 5_000;
 /// some limit, because the keys of one command may not fit in memory together.
 const COMMITTED_TIMEOUTS: u64 = 15;
 
-/// The error for a script, a transaction or one of their commands, whose keys were not fetched.
+/// The error for a command whose keys were not fetched.
 pub(super) const TIMED_OUT: CommandError = CommandError::text("TRYAGAIN A key could not be read from the SSD in time");
 
 /// The state of a wait for keys.
@@ -124,15 +122,29 @@ impl Cache {
             let key = current_key(self, caller, prepared, request);
             // After a SWAPDB during the wait, the request refers to a different item.
             let is_same_key = key.is_none_or(|key| l2::id_of(key.keyspace.0, key.place.hash) == arrival.key);
-            let is_settled = is_same_key && arrival.outcome != ReadOutcome::Changed;
-            if !is_plain_read(prepared) {
+            let is_settled = is_same_key
+                && match arrival.outcome {
+                    ReadOutcome::Changed => false,
+                    ReadOutcome::Described => describes(prepared) && self.shards.described_length().is_some(),
+                    ReadOutcome::Settled | ReadOutcome::TimedOut => true,
+                };
+            if !is_plain_read(prepared) || arrival.outcome == ReadOutcome::Described && !is_settled {
                 self.shards.keep_cold_read();
-                if is_settled
-                    && may_change(prepared, request)
-                    && let Some(key) = key
-                {
-                    // A write must not leave an older version on the SSD.
+            }
+            if is_settled
+                && may_change(prepared, request)
+                && let Some(key) = key
+            {
+                let is_unknown = arrival.outcome == ReadOutcome::TimedOut
+                    && !overwrites(prepared, request)
+                    && self.shards.needs_ssd_read(&key);
+                // A write must not leave an older version on the SSD. Nor must a removal whose client ignores its error.
+                if !is_unknown || only_removes(prepared) {
                     self.shards.invalidate_on_ssd(&key);
+                }
+                if is_unknown {
+                    gate::reply_error(self, prepared, request, &TIMED_OUT, reply);
+                    return Outcome::Done;
                 }
             }
             // This request is at the head of the queue, and must not wait for itself.
@@ -175,15 +187,17 @@ fn fetch_from_disk(cache: &mut Cache, cx: Context<'_>, command: Command, reply: 
         let bytes = request.get(shape.first_key.into())?.bytes();
         let key = Key { keyspace, place: prepared.place, bytes };
         let may_change = keys::may_change(command, shape.first_key.into(), request.args());
-        let cold = fetch_one(cache, &key, may_change, (command.spec().overwrites)(request.args()))?;
+        let cold = fetch_one(cache, cx, &key, may_change)?;
         cache.clients.get_mut(client).begin(command, cache.dataset.now.mono_us);
         return Some(cold);
     }
     let is_refused = is_fan_out && request.args().iter().any(|arg| arg.bytes().len() > item::KEY_BYTES_MAX);
-    if is_refused || !fetch_all(cache, cx, FetchMode::Request) {
+    let is_fan_out = is_fan_out && request.len() <= FAN_OUT_KEYS_MAX;
+    let mode = if is_fan_out && describes(prepared) { FetchMode::Description } else { FetchMode::Request };
+    if is_refused || !fetch_all(cache, cx, mode) {
         return None;
     }
-    if is_fan_out && request.len() <= FAN_OUT_KEYS_MAX {
+    if is_fan_out {
         return Some(owners::fan_out(cache, client, command, reply, request));
     }
     Some(owners::borrow(cache, CoreSet::default(), prepared, request))
@@ -195,7 +209,7 @@ fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Ver
     let Some(keys) = memcache::keys_of(verb, request) else {
         let bytes = request.get(memcache::key_at(verb))?.bytes();
         let key = Key { keyspace: cache.shards.keyspace(memcache::DATABASE), place: prepared.place, bytes };
-        return fetch_one(cache, &key, verb.writes(), verb == memcache::Verb::Set);
+        return fetch_one(cache, cx, &key, verb.writes());
     };
     if !fetch_all(cache, cx, FetchMode::Request) || !memcache::is_well_formed(verb, request) {
         return None;
@@ -207,9 +221,13 @@ fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Ver
 }
 
 /// Returns `Queued` if a single-key request must wait for its key, or for earlier requests that do.
-fn fetch_one(cache: &mut Cache, key: &Key<'_>, may_change: bool, overwrites: bool) -> Option<Outcome> {
+fn fetch_one(cache: &mut Cache, cx: Context<'_>, key: &Key<'_>, may_change: bool) -> Option<Outcome> {
     let id = l2::id_of(key.keyspace.0, key.place.hash);
-    let is_cold = cache.fetches.is_awaited(id) || (!overwrites && cache.shards.fetch(key, may_change));
+    let is_cold = cache.fetches.is_awaited(id)
+        || match describes(cx.prepared) {
+            true => cache.shards.fetch_description(key),
+            false => !overwrites(cx.prepared, cx.request) && cache.shards.fetch(key, may_change),
+        };
     is_cold.then_some(Outcome::queued(Queue::Ssd(id)))
 }
 
@@ -295,31 +313,41 @@ pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
     }
 }
 
-/// Fetches the keys of a job. `since_us` is the SSD time when it began to wait. Only scripts and transactions time out.
+/// Fetches the keys of a job. `since_us` is the SSD time when it began to wait. A plain read never times out.
 pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64>) -> Fetch {
     let now_us = cache.ssd_time_us();
     let since_us = *since_us.get_or_insert(now_us);
     if !cache.fetches.is_on || !fetch_all(cache, cx, FetchMode::Request) {
         return Fetch::Ready;
     }
-    if now_us.saturating_sub(since_us) > cache.fetches.timeout_us {
-        let is_atomic = matches!(cx.prepared.lookup, Lookup::Command(command)
-            if command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0);
-        if is_atomic && !cache.replication.is_primary(cx.client) {
-            return Fetch::TimedOut;
+    if now_us.saturating_sub(since_us) > timeout_us(cache, false) {
+        let needs_keys = match cx.prepared.lookup {
+            Lookup::Command(command) => command == Command::Watch || command.spec().flags & flag::WRITE != 0,
+            Lookup::Memcache(verb) => verb.writes(),
+            Lookup::Invalid(_) => false,
+        };
+        let is_refused = (needs_keys || is_atomic(cx.prepared)) && !cache.replication.is_primary(cx.client);
+        if !is_refused || only_removes(cx.prepared) {
+            // The SSD versions of the keys that it may change must not reappear.
+            fetch_all(cache, cx, FetchMode::GiveUp);
+            note_timeout(cache);
         }
-        // The command runs without the keys and may change them, so their SSD versions must not reappear.
-        fetch_all(cache, cx, FetchMode::GiveUp);
-        note_timeout(cache);
-        return Fetch::Ready;
+        return if is_refused { Fetch::TimedOut } else { Fetch::Ready };
     }
     cache.fetches.has_jobs = true;
     Fetch::Pending
 }
 
+/// How long a command waits for its keys. The reads of large values also wait for memory, which is not the disk's time.
+fn timeout_us(cache: &Cache, is_committed: bool) -> u64 {
+    let has_large_reads =
+        cache.shards.ssd_budget().is_some_and(|it| it.reading_bytes() > 0) || cache.shards.has_waiting_ssd_reads();
+    cache.fetches.timeout_us.saturating_mul(if is_committed || has_large_reads { COMMITTED_TIMEOUTS } else { 1 })
+}
+
 /// The wait of a job that has been waiting for the SSD since `since_us`, by `Cache::ssd_time_us`.
 pub(super) fn wait(cache: &Cache, since_us: Option<u64>) -> Wait {
-    let left_us = since_us.map(|us| us.saturating_add(cache.fetches.timeout_us).saturating_sub(cache.ssd_time_us()));
+    let left_us = since_us.map(|us| us.saturating_add(timeout_us(cache, false)).saturating_sub(cache.ssd_time_us()));
     let now_us = cache.now.mono_us;
     Wait::new(WaitReason::Ssd).until(left_us.map(|us| now_us.saturating_add(us))).retry_at(now_us + FETCH_POLL_US)
 }
@@ -337,17 +365,13 @@ pub(super) fn hit_count(cache: &mut Cache, cores: CoreSet) -> u64 {
     cache.shards.map_cores(cores, |shards| shards.tier_report().stats.hits).iter().sum()
 }
 
-/// Rejects a script or transaction for which `poll` has timed out.
+/// Rejects a request for which `poll` has timed out.
 #[cold]
-pub(super) fn refuse(cache: &mut Cache, client: ClientIndex, prepared: &Prepared, reply: &mut Reply<'_>) {
-    if let Lookup::Command(command) = prepared.lookup {
-        cache.statistics.rejected[command.index()] += 1;
-    }
+pub(super) fn refuse(cache: &mut Cache, Context { client, prepared, request }: Context<'_>, reply: &mut Reply<'_>) {
     let is_exec = prepared.is(Command::Exec);
     let error = if is_exec { transaction::reject_exec(cache, client, TIMED_OUT.as_str()) } else { TIMED_OUT };
-    cache.reply_error(&error, reply);
+    gate::reply_error(cache, prepared, request, &error, reply);
 }
-
 /// Like `poll`, for a command of a running script or transaction. `is_committed`: a failure would leave it half done.
 pub(super) fn poll_nested(
     cache: &mut Cache,
@@ -361,9 +385,9 @@ pub(super) fn poll_nested(
         *since_us = None;
         return Fetch::Ready;
     }
-    let timeout_us = cache.fetches.timeout_us.saturating_mul(if is_committed { COMMITTED_TIMEOUTS } else { 1 });
+
     // Other clients are waiting too. Halving the timeout each time bounds their wait, however many commands follow.
-    let timeout_us = timeout_us.unbounded_shr(cache.progress.ssd_timeouts);
+    let timeout_us = timeout_us(cache, is_committed).unbounded_shr(cache.progress.ssd_timeouts);
     let now_us = cache.ssd_time_us();
     if now_us.saturating_sub(*since_us.get_or_insert(now_us)) > timeout_us {
         cache.progress.ssd_timeouts = cache.progress.ssd_timeouts.saturating_add(1);
@@ -376,7 +400,7 @@ pub(super) fn poll_nested(
 
 #[cold]
 fn note_timeout(cache: &mut Cache) {
-    let text = "SSD tier: a read timed out, so its key counted as missing; a write to that key drops the old value";
+    let text = "SSD tier: a read timed out, so its key counted as missing; a write to that key gets -TRYAGAIN";
     cache.effects.incidents.note(Incident::SsdTimeout, || text.to_owned());
 }
 
@@ -420,6 +444,32 @@ fn may_change(prepared: &Prepared, request: Request<'_>) -> bool {
     }
 }
 
+/// True for a script or transaction.
+pub(super) fn is_atomic(prepared: &Prepared) -> bool {
+    matches!(prepared.lookup, Lookup::Command(command) if command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0)
+}
+
+/// True if a request replaces its key's value without looking at it.
+fn overwrites(prepared: &Prepared, request: Request<'_>) -> bool {
+    match prepared.lookup {
+        Lookup::Command(command) => (command.spec().overwrites)(request.args()),
+        Lookup::Memcache(verb) => verb == memcache::Verb::Set,
+        Lookup::Invalid(_) => false,
+    }
+}
+
+/// True if a request removes its keys whatever their values are.
+fn only_removes(prepared: &Prepared) -> bool {
+    matches!(
+        prepared.lookup,
+        Lookup::Command(Command::Del | Command::Unlink) | Lookup::Memcache(memcache::Verb::Delete)
+    )
+}
+
+fn describes(prepared: &Prepared) -> bool {
+    matches!(prepared.lookup, Lookup::Command(command) if command.spec().flags & flag::DESCRIBES != 0)
+}
+
 /// True if a request only reads its key's value or TTL, so that a temporary copy from the SSD is enough.
 fn is_plain_read(prepared: &Prepared) -> bool {
     match prepared.lookup {
@@ -436,25 +486,20 @@ mod tests {
     use crate::rig::Rig;
     use keyspace::Change;
 
-    /// After GETDEL has timed out on the disk and replied nil, the item must not reappear.
+    /// A write never starts from a key that could not be read. Only a removal takes effect all the same.
     #[test]
-    fn key_written_after_a_disk_timeout_never_reappears() {
-        for (command, reply, after) in [
-            ("GETDEL k", "nil", "nil"),
-            ("DEL k", ":0", "nil"),
-            ("EXPIRE k 10", ":0", "nil"),
-            ("APPEND k x", ":1", "'x'"),
-            ("RENAME k other", "-ERR no such key", "nil"),
-            ("WATCH k", "+OK", "nil"),
-        ] {
+    fn write_after_a_disk_timeout_is_refused() {
+        let writes =
+            ["GETDEL k", "EXPIRE k 10", "APPEND k x", "SET k x NX", "RENAME k other", "WATCH k", "COPY k other"];
+        let writes = writes.into_iter().chain(["BITOP NOT other k", "MSETNX k x new y", "LMOVE list k LEFT LEFT"]);
+        let removals = ["DEL k", "UNLINK other k"].map(|command| (command, "nil"));
+        for (command, after) in writes.map(|command| (command, "'value'")).chain(removals) {
             let mut rig = Rig::on_disk();
             rig.check(&[("SET k value", "+OK"), ("GET k", "'value'")]);
             rig.node().set_hung(true);
-            rig.check(&[(command, reply)]);
+            assert!(rig.run(command).starts_with("-TRYAGAIN"), "{command}");
             rig.node().set_hung(false);
-            rig.check(&[("GET k", after)]);
-            let seen = rig.cache().incidents().take().unwrap();
-            assert!(seen[super::Incident::SsdTimeout as usize].count > 0, "{command}");
+            rig.check(&[("GET k", after), ("EXISTS other new", ":0")]);
         }
     }
 
@@ -479,8 +524,6 @@ mod tests {
             ("LCS k other", "''"),
             ("OBJECT ENCODING k", "nil"),
             ("MEMORY USAGE k", "nil"),
-            ("COPY k other", ":0"),
-            ("BITOP NOT other k", ":0"),
         ] {
             let mut rig = Rig::on_disk();
             rig.check(&[("SET k value", "+OK"), ("GET k", "'value'")]);

@@ -2,6 +2,7 @@
 
 use keyspace::SsdOptions;
 
+use crate::accounts::Account;
 use crate::dispatch::Cache;
 use crate::modes::cache_mode;
 use crate::replication::JournalEvent;
@@ -10,9 +11,55 @@ use crate::stats::Incident;
 /// Items may wait in memory for the SSD up to `maxmemory` divided by this. No larger value is sent to replicas after a
 /// full sync, since they may lag by only twice as much.
 const MEMORY_DIVISOR: u64 = 8;
-/// The large values that all cores read at once may take this many times less than that.
-const READING_DIVISOR: usize = 2;
+/// The large values that are being read or sent may take `maxmemory` divided by this.
+const READING_DIVISOR: u64 = 5;
+/// Together with those that wait for the earlier replies of their clients, as in MGET, by this.
+const GATHERED_DIVISOR: u64 = 2;
+/// The evicted values that wait to be written, by this. Their writers wait long before that.
+const UNWRITTEN_DIVISOR: u64 = 4;
+/// The names of the keys that move during scans, by this.
+const MOVED_DIVISOR: u64 = 64;
+/// While values are on their way, the process may exceed its limit by the limit divided by this.
+const EXCESS_DIVISOR: u64 = 64;
+/// The largest collection that goes to the SSD by default, in bytes.
+const COLLECTION_BYTES_MAX: usize = 16 << 20;
 
+impl Cache {
+    /// The evicted values that all cores have yet to write to the SSD, in bytes. They are not charged, since each would then evict the next.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.shards.ssd_budget().map_or(0, |it| it.unwritten_bytes() as u64)
+    }
+
+    /// True if a large value has to wait for eviction before it is received or read.
+    pub fn is_short_of_memory(&self) -> bool {
+        let usable_bytes = self.usable_bytes();
+        self.shards.memory().process_bytes() + self.unwritten_bytes() > usable_bytes + usable_bytes / EXCESS_DIVISOR
+    }
+
+    /// Updates the room for reads of large values. Replies that can be sent refer to `sendable_bytes`, on all cores.
+    pub fn review_ssd_reads(&mut self, sendable_bytes: u64) {
+        let (limit_bytes, removed_bytes) = (self.memory_limit(), self.accounts.total(Account::RemovedValues));
+        let sending_bytes = sendable_bytes.min(removed_bytes);
+        // The reply that all others wait for is on a core that holds none of them.
+        let is_full = removed_bytes - sending_bytes >= limit_bytes / GATHERED_DIVISOR
+            && self.accounts.own[Account::RemovedValues] > 0;
+        let is_blocked = is_full && self.shards.has_waiting_ssd_reads();
+        self.fetches.blocked_since_us = is_blocked.then(|| self.fetches.blocked_since_us.unwrap_or(self.ssd_time_us()));
+        let room = l2::ReadRoom {
+            bytes_max: (limit_bytes / READING_DIVISOR) as usize,
+            sending_bytes: sending_bytes as usize,
+            is_full,
+            is_short_of_memory: self.is_short_of_memory(),
+        };
+        self.shards.review_ssd_reads(room);
+    }
+
+    /// Takes a read that has to be given up, because the values of its request do not fit into memory together.
+    pub fn take_blocked_ssd_read(&mut self) -> Option<(usize, l2::ReadId)> {
+        self.fetches.blocked_since_us.filter(|us| self.ssd_time_us().saturating_sub(*us) > self.fetches.timeout_us)?;
+        self.shards.take_waiting_ssd_read()
+    }
+}
 /// Does a bounded amount of work. True if there is more to do right now.
 pub(super) fn maintain(cache: &mut Cache) -> bool {
     cache.shards.is_loading = cache.modes.any(cache_mode::LOADING);
@@ -35,7 +82,15 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
 pub(super) fn sample(cache: &mut Cache) {
     let (dropped_before, keys_before) = (cache.fetches.dropped_count, cache.fetches.key_count);
     let (faults_before, busy_before) = (cache.fetches.fault_count, cache.fetches.busy_count);
+    let (oversized_before, displaced_before) = (cache.fetches.oversized_count, cache.fetches.displaced_count);
     cache.dataset.fetches.sample(&mut cache.dataset.shards);
+    for (incident, count) in [
+        (Incident::SsdOversized, cache.fetches.oversized_count.saturating_sub(oversized_before)),
+        (Incident::SsdIndexFull, cache.fetches.displaced_count.saturating_sub(displaced_before)),
+        (Incident::SsdScanIncomplete, std::mem::take(&mut cache.shards.incomplete_scans)),
+    ] {
+        cache.effects.incidents.note_many(incident, count, String::new);
+    }
     let busy = cache.fetches.busy_count.saturating_sub(busy_before);
     cache.effects.incidents.note_many(Incident::SsdBusy, busy, String::new);
     let skipped = cache.shards.observers.take_skipped_ssd_expiries();
@@ -72,12 +127,19 @@ fn report_full_tier(cache: &mut Cache, dropped: u64) {
 /// Passes the settings to this core's tiers.
 pub(super) fn apply_settings(cache: &mut Cache) {
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-    let share_bytes = cache.settings.memory_limit(cache.host_memory_bytes) / MEMORY_DIVISOR;
+    let (limit_bytes, value_bytes) =
+        (cache.memory_limit(), Some(size(cache.settings.l2_max_value_size)).filter(|it| *it > 0));
+    let share_bytes = limit_bytes / MEMORY_DIVISOR;
+    let limits = l2::SizeLimits {
+        value_bytes: value_bytes.unwrap_or(usize::MAX),
+        collection_bytes: value_bytes.unwrap_or(COLLECTION_BYTES_MAX),
+        unwritten_bytes: size(limit_bytes / UNWRITTEN_DIVISOR),
+        moved_bytes: size(limit_bytes / MOVED_DIVISOR) / cache.shards.total_count(),
+    };
     let options = SsdOptions {
-        value_bytes_max: size(cache.settings.l2_max_value_size),
+        limits,
         streamed_bytes_max: size(share_bytes),
         waiting_bytes_max: size(share_bytes) / cache.shards.total_count(),
-        reading_bytes_max: size(share_bytes) / READING_DIVISOR / cache.shards.core_count(),
         transfer_bytes_per_second: cache.settings.l2_transfer_rate.div_ceil(cache.shards.core_count() as u64),
     };
     cache.shards.set_ssd_options(options);

@@ -242,6 +242,8 @@ pub(crate) mod flag {
     /// Reads only its key's value or TTL, so it can be served from a temporary copy of an SSD item, without moving the
     /// item back into memory.
     pub const COPY_READABLE: u64 = 1 << 20;
+    /// Needs only the existence, type, TTL or length of its key, so a large value can stay on the SSD.
+    pub const DESCRIBES: u64 = 1 << 21;
     /// Has keys but also needs the client's session, so it must run on the client's core.
     pub const NEEDS_SESSION: u64 = 1 << 22;
     /// Its first key alone does not determine where it runs.

@@ -61,6 +61,12 @@ pub enum Incident {
     SsdRefused,
     /// An evicted item was dropped because the SSD tier was behind with its writes.
     SsdBusy,
+    /// An evicted item was too large for the SSD tier.
+    SsdOversized,
+    /// The SSD tier dropped an item because its index was full.
+    SsdIndexFull,
+    /// A scan may have missed keys that moved between memory and the SSD.
+    SsdScanIncomplete,
     /// A key on the SSD will get no "expired" notification.
     SsdExpirySkipped,
     /// A read from the SSD has timed out. For this kind and the next four, the example is the whole message.
@@ -81,7 +87,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 34] = [
+    pub const ALL: [Incident; 37] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -108,6 +114,9 @@ impl Incident {
         Incident::SsdFull,
         Incident::SsdRefused,
         Incident::SsdBusy,
+        Incident::SsdOversized,
+        Incident::SsdIndexFull,
+        Incident::SsdScanIncomplete,
         Incident::SsdExpirySkipped,
         Incident::SsdTimeout,
         Incident::SsdUnreadable,

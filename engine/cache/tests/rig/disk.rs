@@ -149,7 +149,7 @@ impl Disk {
     /// Performs all pending disk operations. Returns false if none has completed.
     pub fn settle(&mut self, cache: &mut Cache) -> bool {
         let mut has_completed = false;
-        cache.shards.observers.advance_tiers();
+        cache.shards.advance_tiers();
         while let Some((shard, op)) = cache.shards.next_disk_op() {
             match op {
                 DiskOp::Read { id, .. } if self.is_hung => self.hung.push((shard, id)),

@@ -30,6 +30,8 @@ const REGIONS_MIN: u64 = 4;
 /// The load factor of the index, in tenths, when the file is full of items of the expected size.
 const FILL_TENTHS: u64 = 8;
 const SLOTS_PER_BUCKET: u64 = 8;
+/// Larger items count as this size. A large value takes many slots, and is lost if a full bucket displaces one.
+const ITEM_BYTES_MAX: u64 = 16 * 1024;
 
 /// Sizes of a shard's file and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +57,7 @@ fn plan(file_bytes: u64, item_bytes: u64) -> Option<Plan> {
     if region_count < REGIONS_MIN {
         return None;
     }
-    let items = region_count * region_bytes / item_bytes;
+    let items = region_count * region_bytes / item_bytes.min(ITEM_BYTES_MAX);
     let buckets = (items * 10 / FILL_TENTHS).div_ceil(SLOTS_PER_BUCKET).next_multiple_of(2).max(2);
     let geometry =
         Geometry { region_bytes: region_bytes as u32, region_count: u32::try_from(region_count).unwrap_or(u32::MAX) };

@@ -39,6 +39,7 @@ pub struct Start<'a> {
     pub openers: Option<Vec<DataKey>>,
     /// Each shard's keyring, if the existing files are reused.
     pub keyrings: Vec<(Keyring, bool)>,
+    budget: l2::Budget,
 }
 
 /// A shard's opened index. Its data file has not been changed yet.
@@ -94,6 +95,7 @@ impl Start<'_> {
         let (identity, seed) =
             found.as_ref().map_or_else(|| (random(), random()), |found| (found[0].identity, found[0].seed));
         Ok(Start {
+            budget: l2::Budget::default(),
             settings,
             found,
             why_empty,
@@ -241,6 +243,7 @@ impl Start<'_> {
         let inode = file.metadata().map_or(0, |file| file.ino());
         let mut tier = Tier::open(&self.tier_options(shard)?, words);
         tier.set_sector_bytes(files::sector_bytes(&file));
+        tier.share_budget(&self.budget);
         let keyring = keyring.filter(|_| !matches!(state, StartState::Empty(_)));
         let keys = keys::enable_encryption(&mut tier, keyring, (self.identity, shard as u32), self.openers.as_deref());
         // Write this run's stamp into the index before the superblock. After a kill in between, the index then matches

@@ -701,11 +701,6 @@ impl Observers {
         self.tiers.iter_mut().for_each(Tier::flush_buffers);
     }
 
-    /// Advances the tiers' background reclaim.
-    pub fn advance_tiers(&mut self) {
-        self.tiers.iter_mut().for_each(Tier::advance);
-    }
-
     /// True if an SSD tier may soon reject evicted items because its writes are backlogged.
     pub fn is_tier_backlogged(&self) -> bool {
         self.tiers.iter().any(Tier::is_backlogged)

@@ -110,16 +110,23 @@ pub(crate) fn offer(
     now_ms: u64,
     may_retry: bool,
 ) -> Result<(), Rejection> {
-    let mut written = Vec::new();
-    let value = match item.value {
+    let serialized;
+    let shared = match item.value {
         Stored::Inline(_) => None,
-        Stored::Large(bytes) => Some(&bytes[..]),
+        Stored::Large(bytes) => Some(bytes),
         Stored::Object(object) => {
-            if !ObjectRef::of(object).serialize(&mut written, tier.value_bytes_max()) {
+            let is_large = object.held_bytes() > l2::PIECE_BYTES;
+            if is_large && may_retry && tier.is_behind_for(item.keyspace.0, hash) {
+                return Err(Rejection::Busy);
+            }
+            let mut written = Vec::new();
+            if !ObjectRef::of(object).serialize(&mut written, tier.collection_bytes_max()) {
                 return Err(tier.reject(Rejection::Size));
             }
-            Some(&written[..])
+            serialized = bytes::Bytes::from(written);
+            Some(&serialized)
         }
     };
-    tier.offer(&Offer { record: item.record, hash, value, uses: item.was_used.into(), may_retry }, now_ms)
+    let value = shared.map(|bytes| &bytes[..]);
+    tier.offer(&Offer { record: item.record, hash, value, shared, uses: item.was_used.into(), may_retry }, now_ms)
 }

@@ -116,6 +116,8 @@ pub(super) struct ColdRead {
     pub record: Vec<u8>,
     /// The value, if it is not stored inside `record`.
     pub value: Option<Bytes>,
+    /// The length of the value, if `value` has only its first bytes.
+    pub length: Option<usize>,
     /// Replaces the value of an overlay.
     object: Option<Box<dyn Object>>,
 }
@@ -123,7 +125,7 @@ pub(super) struct ColdRead {
 impl ColdRead {
     /// Stores a copy of an SSD item. `shared` is its value, if that needs no copy.
     pub fn take(&mut self, key: u64, item: &l2::Item<'_>, shared: Option<Bytes>) {
-        (self.is_here, self.key, self.object) = (true, key, None);
+        (self.is_here, self.key, self.object, self.length) = (true, key, None, None);
         self.record.clear();
         self.record.extend_from_slice(item.record.bytes());
         self.value = shared.or_else(|| item.value.map(Bytes::copy_from_slice));
@@ -136,7 +138,7 @@ impl ColdRead {
         self.record.clear();
         self.record.extend_from_slice(copy.map_or(&[], |copy| &copy.record));
         self.value = copy.and_then(|copy| copy.value.clone());
-        self.object = copy.and_then(|copy| copy.object(key.place.hash));
+        (self.object, self.length) = (copy.and_then(|copy| copy.object(key.place.hash)), None);
         if copy.is_some_and(|copy| !copy.item().is_alive(now_ms)) {
             Record::set_expiry(&mut self.record, now_ms + 1);
         }

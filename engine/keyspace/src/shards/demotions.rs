@@ -249,7 +249,9 @@ impl Shards {
         if result.is_err_and(Rejection::is_temporary) {
             self.hide_from_snapshot(shard, key);
             let (value, fields) = (item.value.bytes(), item.record.fields());
-            if self.store_silently(shard, key, &Put { value: Value::Inline(value), fields }) {
+            let stored =
+                if let Stored::Large(bytes) = item.value { Value::Large(bytes.clone()) } else { Value::Inline(value) };
+            if self.store_silently(shard, key, &Put { value: stored, fields }) {
                 self.observers.demotions[shard].add_waiting(key, item.record.bytes().len() + value.len());
             }
         }
@@ -278,12 +280,13 @@ impl Shards {
 
     /// Removes an item from memory, and tells all observers but the SSD tier and the journal.
     fn remove_demoted(&mut self, shard: usize, key: &Key<'_>, is_kept: bool) {
-        let Shards { shards, observers, memory, granted, .. } = self;
+        let Shards { shards, observers, memory, granted, handover, .. } = self;
         observers.demotions[shard].remove(key);
         let Some(item) = shards[shard].store.peek(key, 0) else { return };
         let removed = evicted(key, &item);
         granted.end(|| key.place.hash);
         observers.note_departure(shard, (key, &removed), &Event::Evicted(*key, &removed), is_kept);
+        super::room::hand_over(handover, &observers.tiers[shard], item.value);
         shards[shard].store.remove(memory, key);
     }
 

@@ -35,6 +35,7 @@ mod sampling;
 mod shard;
 mod slots;
 mod snapshot;
+mod spill;
 mod ssd_scan;
 mod ssd_transfer;
 mod tiers;
@@ -59,10 +60,11 @@ pub use self::sampling::INDEX_BYTES_PER_ITEM;
 use self::shard::Shard;
 pub use self::slots::LargeExport;
 pub use self::snapshot::SsdPart;
+pub use self::spill::SpillCursor;
 pub use self::ssd_scan::{SSD_CURSOR, SsdScan, SsdScanState};
 use self::ssd_transfer::Pace;
 pub use self::ssd_transfer::{LoadedKeys, Progress, UnsentSsdItems};
-pub use self::tiers::{FinishedRead, ReadOutcome, SpillCursor, SsdOptions, TierReport};
+pub use self::tiers::{FinishedRead, ReadOutcome, SsdOptions, TierReport};
 use crate::changes::{Change, Event, EventNames, EventSource, Fences, Group, Observers, SerialPosition};
 use crate::cores::CoreId;
 use crate::random::Random;
@@ -85,6 +87,10 @@ pub struct Shards {
     /// An item that reads see although it is not in memory.
     cold_read: ColdRead,
     doorkeeper: Doorkeeper,
+    /// Tells `memory` of the evicted values that a tier takes over.
+    handover: l1::Handover,
+    /// The scans that may have missed keys of the SSD, since this was last taken.
+    pub incomplete_scans: u64,
     decompressor: compression::Decompressor,
     /// Compression is on, or has been.
     has_compression: bool,
@@ -206,6 +212,8 @@ impl Shards {
             granted: Granted::new(core_count),
             cold_read: ColdRead::default(),
             doorkeeper: Doorkeeper::idle(),
+            handover: l1::Handover::default(),
+            incomplete_scans: 0,
             decompressor: Default::default(),
             has_compression: false,
             has_bans: false,

@@ -151,12 +151,16 @@ impl Shards {
         written_bytes: usize,
         reclaim: impl FnOnce(&mut l1::Memory, &mut [Shard], &mut dyn FnMut(usize, RemovedItem<'_>)) -> T,
     ) -> T {
-        let Shards { removal_counts, observers, granted, memory, shards, routing, databases, now_ms, .. } = self;
+        let Shards { removal_counts, observers, granted, memory, shards, routing, databases, now_ms, handover, .. } =
+            self;
         let bytes_max = if observers.tiers.is_empty() { u64::MAX } else { SSD_ROUND_BYTES + 2 * written_bytes as u64 };
         l1::evicting_at_most(memory, bytes_max, |memory| {
             reclaim(memory, shards, &mut |shard, removed| {
                 granted.end(|| routing.place(removed.key).hash);
                 note_removed(removal_counts, observers, shard, &removed, (*routing, databases), *now_ms);
+                if let Some(tier) = observers.tiers.get(shard) {
+                    hand_over(handover, tier, removed.value);
+                }
             })
         })
     }
@@ -169,6 +173,15 @@ impl Shards {
         let is_urgent = !self.is_loading && self.memory.charged_bytes() > self.memory.limit();
         let wait_ms = if is_urgent { SSD_WAIT_ABOVE_LIMIT_MS_MAX } else { SSD_WAIT_MS_MAX };
         self.ssd_behind_since_ms.is_some_and(|since_ms| now_ms.abs_diff(since_ms) < wait_ms)
+    }
+}
+
+/// Call before an item leaves memory. A value that the tier has just queued is no longer the store's to account for.
+pub(super) fn hand_over(handover: &l1::Handover, tier: &l2::Tier, value: Stored<'_>) {
+    if let Stored::Large(value) = value
+        && tier.has_taken(value)
+    {
+        handover.take(value);
     }
 }
 

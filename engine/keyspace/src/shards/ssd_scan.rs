@@ -5,11 +5,11 @@
 //!            [ MEMORY_CURSOR, bit 52 ][ a cursor of memory ]
 //! ```
 //!
-//! Clients see these positions in a shorter form (see `cursors`). The SSD is scanned after memory,
-//! so a key that was evicted meanwhile is found here. One that was promoted or rewritten meanwhile is found through the
-//! frame that it left behind. A full tier may have reused that frame's region, so memory is then scanned again. A key
-//! that moves within a file is found in the second round. Any of these may have been returned before.
-
+//! Clients see these positions in a shorter form (see `cursors`). The SSD is scanned after memory, so a key that was
+//! evicted meanwhile is found here. A shard's second round visits the keys that have left their frames since the scan
+//! entered its memory (`l2::MovedKeys`), wherever they are by then. If that list has overflowed, such keys are found
+//! through their old frames instead, unless a full tier has dropped those; memory is then scanned again.
+//! Any key may have been returned before.
 use item::Keyspace;
 use l1::{Item, Stored};
 use l2::{Step, Tier, Walk};
@@ -33,15 +33,27 @@ const STEP_BYTES_MIN: usize = 128;
 pub struct SsdScan {
     /// Each shard has two rounds.
     round: usize,
+    /// A file offset. In a second round: 0, or a moved key's number plus one, in `OFFSET_UNIT`s.
     offset: u64,
     repeats_memory: bool,
     /// The position in the second pass over memory.
     memory_cursor: Option<u64>,
-    /// It looks for any key, and leaves the tiers' second rounds alone.
+    /// It looks for any key, and has no second rounds.
     is_sample: bool,
     walk: Option<Walk>,
+    sought: Option<Sought>,
     /// The work so far, in bytes of the file.
     pub scanned_bytes: usize,
+}
+
+/// A key that has moved, and is being looked for.
+#[derive(Debug)]
+struct Sought {
+    key: Box<[u8]>,
+    /// The offset from which the scan finds it again.
+    offset: u64,
+    /// The read of its frame, and the offset of that.
+    walk: Option<(Walk, u64)>,
 }
 
 /// Why a call of `Shards::scan_ssd` has returned.
@@ -80,7 +92,8 @@ impl SsdScan {
             return MEMORY_CURSOR + cursor;
         }
         // No frame starts in the last unit of the largest file.
-        let units = (self.walk.as_ref().map_or(self.offset, Walk::position) / OFFSET_UNIT).min((1 << ROUND_SHIFT) - 1);
+        let offset = self.sought.as_ref().map(|it| it.offset).or(self.walk.as_ref().map(Walk::position));
+        let units = (offset.unwrap_or(self.offset) / OFFSET_UNIT).min((1 << ROUND_SHIFT) - 1);
         SSD_CURSOR + u64::from(self.repeats_memory) * REPEATS_MEMORY + ((self.round as u64) << ROUND_SHIFT) + units
     }
 }
@@ -142,57 +155,112 @@ impl Shards {
         SsdScanState::More
     }
 
-    /// Visits one frame, and returns its size; `None` if it has to be read first.
-    fn step_on_ssd(
+    /// Visits one frame or moved key, and returns its size; `None` if it has to be read first.
+    fn step_on_ssd(&mut self, keyspace: Keyspace, scan: &mut SsdScan, each: impl FnMut(&Item<'_>)) -> Option<usize> {
+        let shard = self.position_of(scan.round / 2);
+        if scan.sought.is_some() {
+            return self.seek(keyspace, shard, scan, each);
+        }
+        let bytes = match shard < self.observers.tiers.len() {
+            true if scan.round.is_multiple_of(2) => self.step_in_file(keyspace, shard, scan, each)?,
+            true if !scan.is_sample => self.step_in_moved(keyspace, shard, scan),
+            true | false => None,
+        };
+        if bytes.is_none() {
+            (scan.round, scan.offset) = (scan.round + 1, 0);
+            scan.memory_cursor = (scan.repeats_memory && self.owner_of_ssd_scan(scan).is_none()).then_some(0);
+        }
+        Some(bytes.unwrap_or(0))
+    }
+
+    /// A step of a shard's first round. The inner result is `None` at the end.
+    fn step_in_file(
         &mut self,
         keyspace: Keyspace,
+        shard: usize,
+        scan: &mut SsdScan,
+        mut each: impl FnMut(&Item<'_>),
+    ) -> Option<Option<usize>> {
+        let (now_ms, tier) = (self.observers.clock_ms, &mut self.observers.tiers[shard]);
+        if scan.walk.is_none() {
+            if scan.offset == 0 {
+                tier.unwritten_large(now_ms).for_each(|item| _ = visit(keyspace, item, &mut each));
+            }
+            scan.walk = tier.walk_keys(keyspace.0, scan.offset);
+        }
+        let Some(walk) = &mut scan.walk else { return Some(None) };
+        let offset = walk.position();
+        Some(Some(match tier.step(walk, now_ms) {
+            Step::Item(item) => visit(keyspace, item, &mut each),
+            Step::Outdated(record, bytes) => {
+                let is_sought = record.keyspace() == keyspace && (tier.moved.has_overflowed() || scan.is_sample);
+                scan.sought = is_sought.then(|| Sought { key: record.key().into(), offset, walk: None });
+                bytes
+            }
+            Step::Skipped(bytes) => bytes,
+            Step::Waiting => return None,
+            Step::Done => {
+                (scan.offset, scan.walk) = (walk.position(), None);
+                0
+            }
+        }))
+    }
+
+    /// A step of a shard's second round, which goes from the newest key to the oldest. `None` at the end.
+    fn step_in_moved(&mut self, keyspace: Keyspace, shard: usize, scan: &mut SsdScan) -> Option<usize> {
+        let tier = &mut self.observers.tiers[shard];
+        let below = (scan.offset / OFFSET_UNIT).checked_sub(1).unwrap_or(u64::MAX);
+        let Some((number, of, key)) = tier.moved.before(below) else {
+            let is_incomplete = tier.moved.has_overflowed() && tier.has_reclaimed();
+            tier.moved.end_scan();
+            scan.repeats_memory |= is_incomplete;
+            self.incomplete_scans += u64::from(is_incomplete);
+            return None;
+        };
+        scan.offset = (number + 1) * OFFSET_UNIT;
+        scan.sought =
+            (of == keyspace).then(|| Sought { key: key.into(), offset: scan.offset + OFFSET_UNIT, walk: None });
+        Some(0)
+    }
+
+    /// Takes one step towards a key that has moved, and visits it if it exists.
+    fn seek(
+        &mut self,
+        keyspace: Keyspace,
+        shard: usize,
         scan: &mut SsdScan,
         mut each: impl FnMut(&Item<'_>),
     ) -> Option<usize> {
-        let (shard, now_ms, is_second) =
-            (self.position_of(scan.round / 2), self.observers.clock_ms, scan.round % 2 == 1);
-        let mut visit = |l2::Item { record, value }: l2::Item<'_>| {
-            let value = value.unwrap_or(record.value());
-            if record.keyspace() == keyspace {
-                each(&Item { record, value: Stored::Inline(value), frequency: 0 });
-            }
-            value.len()
-        };
-        let Some(tier) = self.observers.tiers.get_mut(shard) else {
-            scan.round += 1;
+        let mut sought = scan.sought.take()?;
+        let (key, now_ms) = (self.key_of(keyspace, &sought.key), self.observers.clock_ms);
+        if let Some(item) = self.peek_stored(&key) {
+            each(&item);
             return Some(0);
-        };
-        if scan.walk.is_none() && !(is_second && scan.is_sample) {
-            if scan.offset == 0 && !is_second && !scan.is_sample {
-                tier.begin_scan(now_ms);
-            }
-            scan.walk = tier.walk_keys(keyspace.0, scan.offset, is_second);
         }
-        let Some(walk) = &mut scan.walk else {
-            if !is_second {
-                tier.unwritten_large(now_ms).for_each(|item| _ = visit(item));
-            } else if !scan.is_sample {
-                scan.repeats_memory |= tier.end_scan();
-            }
-            (scan.round, scan.offset) = (scan.round + 1, 0);
-            scan.memory_cursor = (scan.repeats_memory && self.owner_of_ssd_scan(scan).is_none()).then_some(0);
-            return Some(0);
-        };
-        match tier.step(walk, now_ms) {
-            Step::Item(item) => Some(visit(item)),
-            Step::Outdated(record, bytes) => {
-                let key = self.key_of(keyspace, record.key());
-                if let Some(item) = (record.keyspace() == keyspace).then(|| self.peek_stored(&key)).flatten() {
-                    each(&item);
-                }
-                Some(bytes)
-            }
-            Step::Skipped(bytes) => Some(bytes),
-            Step::Waiting => None,
-            Step::Done => {
-                (scan.offset, scan.walk) = (walk.position(), None);
-                Some(0)
+        let Some(tier) = self.observers.tiers.get_mut(shard) else { return Some(0) };
+        if let Some(item) = tier.unwritten(&key, now_ms) {
+            return Some(visit(keyspace, item, &mut each));
+        }
+        let Some(current) = tier.walk_frame(l2::id_of(keyspace.0, key.place.hash)) else { return Some(0) };
+        // It may have moved again during the read.
+        let offset = current.position();
+        sought.walk.take_if(|(_, read_offset)| *read_offset != offset);
+        match tier.step(&mut sought.walk.get_or_insert((current, offset)).0, now_ms) {
+            Step::Item(item) => Some(visit(keyspace, item, &mut each)),
+            Step::Outdated(..) | Step::Skipped(_) | Step::Done => Some(0),
+            Step::Waiting => {
+                scan.sought = Some(sought);
+                None
             }
         }
     }
+}
+
+/// Passes an item of the keyspace on, and returns the size of its value.
+fn visit(keyspace: Keyspace, l2::Item { record, value }: l2::Item<'_>, each: &mut impl FnMut(&Item<'_>)) -> usize {
+    let value = value.unwrap_or(record.value());
+    if record.keyspace() == keyspace {
+        each(&Item { record, value: Stored::Inline(value), frequency: 0 });
+    }
+    value.len().min(SLICE_BYTES)
 }

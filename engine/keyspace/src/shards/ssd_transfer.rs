@@ -249,14 +249,15 @@ impl Shards {
         Some(UnsentSsdItems { items, bans: unsent.take_ssd_bans(), left_bytes })
     }
 
-    /// When a demotion, a recount or a transfer to replicas is next due, in Unix milliseconds.
+    /// When a demotion, a recount, a large value or a transfer to replicas is next due, in Unix milliseconds.
     #[inline]
     pub(super) fn next_ssd_work_ms(&self) -> Option<u64> {
         if self.observers.tiers.is_empty() {
             return None;
         }
         let is_resending = self.observers.resends.iter().any(|resend| resend.walk.is_some());
-        let walk_ms = (is_resending || self.observers.tiers.iter().any(Tier::is_recounting)).then_some(0);
+        let is_busy = |tier: &Tier| tier.is_recounting() || tier.has_waiting_reads() || tier.unwritten_bytes() > 0;
+        let walk_ms = (is_resending || self.observers.tiers.iter().any(is_busy)).then_some(0);
         let due_ms = self.observers.demotions.iter().filter_map(|demotions| demotions.next_ms()).chain(walk_ms).min();
         // What is overdue waits for the disk or the rate limit, so polling once per millisecond is enough.
         due_ms.map(|due_ms| due_ms.max(self.observers.clock_ms + 1))

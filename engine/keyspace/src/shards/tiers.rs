@@ -10,17 +10,14 @@
 //! - A tier sees a change to a key before it is acknowledged to any client.
 //! - A promoted item keeps its value, TTL, flags and CAS number. WATCH does not see a change.
 
-use bytes::Bytes;
 use item::{Class, Key, KeyPlace, Keyspace, Record};
 use l1::{Item, Put, Value};
-use l2::{DiskOp, Fetched, LookUp, ReadId, Rejection, Tier, WriteId};
+use l2::{DiskOp, Fetched, LookUp, ReadId, Tier, WriteId};
 
 use super::Shards;
 use super::cold_read::{ColdRead, Doorkeeper};
 use super::compress::plain;
-use crate::changes;
-use crate::route::DATABASE_COUNT;
-use crate::values;
+use crate::{changes, values};
 
 /// A finished SSD read that requests may be waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,33 +35,23 @@ pub enum ReadOutcome {
     Settled,
     /// The key changed during the read, so the requests must look it up again.
     Changed,
-    /// The read timed out. Reads treat the key as missing; writes must invalidate the copy on the SSD.
+    /// The item is readable apart from its value. Requests that need that must look it up again.
+    Described,
+    /// The read timed out. Reads treat the key as missing, and writes must not run.
     TimedOut,
 }
 
 /// The settings of a core's SSD tiers that can change while they run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SsdOptions {
-    /// The largest value that is stored in chunks, in bytes.
-    pub value_bytes_max: usize,
+    /// The limits of each tier.
+    pub limits: l2::SizeLimits,
     /// The largest value that is sent to replicas after a full sync, in bytes.
     pub streamed_bytes_max: usize,
     /// The size of the items of one shard that may wait in memory for the SSD.
     pub waiting_bytes_max: usize,
-    /// The size of the values that this core reads in chunks at once. It can always read one.
-    pub reading_bytes_max: usize,
     /// The limit on this core's transfers; 0 for none.
     pub transfer_bytes_per_second: u64,
-}
-
-/// The position of a scan that copies the items in memory to the SSD.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SpillCursor {
-    /// Round 0 copies items that were accessed, round 1 the rest.
-    round: usize,
-    shard: usize,
-    keyspace: u16,
-    cursor: u64,
 }
 
 /// Stats summed over SSD tiers.
@@ -105,9 +92,6 @@ impl TierReport {
     }
 }
 
-/// Items visited per `spill` call.
-const SPILLED_AT_ONCE: usize = 500;
-
 /// True if the item is a collection whose elements have all expired, so the key no longer exists.
 fn is_fully_expired(item: &l2::Item<'_>, now_ms: u64) -> bool {
     item.record.kind().class() != Class::String
@@ -124,14 +108,54 @@ impl Shards {
             self.databases = changes::unpacked(databases);
         }
         self.observers.set_tiers(tiers);
-        self.doorkeeper = Doorkeeper::new();
+        (self.doorkeeper, self.handover) = (Doorkeeper::new(), self.memory.handover());
         self.set_ssd_options(self.ssd_options);
     }
 
     /// Applies settings to this core's tiers.
     pub fn set_ssd_options(&mut self, options: SsdOptions) {
-        (self.ssd_options, self.read_budget.bytes_max) = (options, options.reading_bytes_max);
-        self.observers.tiers.iter_mut().for_each(|tier| tier.set_value_bytes_max(options.value_bytes_max));
+        self.ssd_options = options;
+        self.observers.tiers.iter_mut().for_each(|tier| tier.set_limits(options.limits));
+    }
+
+    /// Advances the tiers' writes and reclaim. Call it with each tick.
+    pub fn advance_tiers(&mut self) {
+        for tier in &mut self.observers.tiers {
+            tier.advance(self.observers.clock_ms);
+            while let Some(value) = tier.take_released() {
+                // At a shutdown, the store still has the values that are written.
+                if !tier.is_stopping() {
+                    self.memory.charge_while_shared(value);
+                }
+            }
+        }
+    }
+
+    /// The large values that this core's tiers have yet to write, and those that they are reading, in bytes.
+    pub fn ssd_transit_bytes(&self) -> [usize; 2] {
+        [Tier::unwritten_bytes, Tier::reading_bytes].map(|bytes| self.observers.tiers.iter().map(bytes).sum())
+    }
+
+    /// What the tiers of all cores share.
+    pub fn ssd_budget(&self) -> Option<&l2::Budget> {
+        self.observers.tiers.first().map(Tier::budget)
+    }
+
+    /// True if reads of this core's large values wait for memory.
+    pub fn has_waiting_ssd_reads(&self) -> bool {
+        self.observers.tiers.iter().any(Tier::has_waiting_reads)
+    }
+
+    /// Updates the memory that those reads may take.
+    pub fn review_ssd_reads(&mut self, room: l2::ReadRoom) {
+        self.read_budget.review(self.core.index(), room, self.observers.clock_ms);
+    }
+
+    /// Takes one of those reads, with its shard number. It has to be abandoned.
+    pub fn take_waiting_ssd_read(&mut self) -> Option<(usize, ReadId)> {
+        let mut tiers = self.observers.tiers.iter_mut().enumerate();
+        let (position, read) = tiers.find_map(|(at, tier)| Some((at, tier.take_waiting_read()?)))?;
+        Some((self.number_at(position), read))
     }
 
     /// Prefetches the cache lines of the tier's index that a lookup of this key would read.
@@ -145,6 +169,16 @@ impl Shards {
     /// Brings the item of `key` from the SSD into memory if it exists there. Returns true if the caller must wait for
     /// an SSD read. Set `may_change` for a write (see `invalidate_on_ssd`).
     pub fn fetch(&mut self, key: &Key<'_>, may_change: bool) -> bool {
+        self.fetch_item(key, may_change, true)
+    }
+
+    /// Like `fetch`, for a command that needs the type, length or TTL of a large value, but not its bytes.
+    pub fn fetch_description(&mut self, key: &Key<'_>) -> bool {
+        // Clients are told of the expiry of an item only if it is in memory.
+        self.fetch_item(key, false, self.observers.outbox.interest.needs_removals())
+    }
+
+    fn fetch_item(&mut self, key: &Key<'_>, may_change: bool, needs_value: bool) -> bool {
         let now_ms = self.now_ms;
         let holder = self.holder_mut(key.place.slot);
         let shard = holder.index_of(key.place.slot);
@@ -160,7 +194,9 @@ impl Shards {
         }
         // A primary's commands run at time 0. It sends an item whole when it promotes it, so they need no read.
         let is_replicated = holder.is_replica && now_ms == 0;
-        match if is_replicated { LookUp::Absent } else { tier.look_up(key, now_ms) } {
+        let id = l2::id_of(key.keyspace.0, key.place.hash);
+        let queued = tier.queued_value(id).cloned();
+        match if is_replicated { LookUp::Absent } else { tier.look_up(key, needs_value, now_ms) } {
             LookUp::Absent => {
                 if may_change && (is_replicated || is_copied) {
                     // Another SSD may still have the item that this one has dropped.
@@ -171,7 +207,11 @@ impl Shards {
             LookUp::Reading(_) => return true,
             LookUp::Found(item) if is_fully_expired(&item, now_ms) => return false,
             LookUp::Found(item) => match plain(&mut holder.decompressor, item, &mut Vec::new()) {
-                Some(item) => holder.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item, None),
+                Some(item) => holder.cold_read.take(
+                    id,
+                    &item,
+                    queued.filter(|it| item.value.is_some_and(|value| value.as_ptr() == it.as_ptr())),
+                ),
                 None => return false,
             },
         }
@@ -206,7 +246,7 @@ impl Shards {
 
     /// Stores the temporary copy of an SSD item (the cold read) in memory, if there is one.
     pub fn keep_cold_read(&mut self) {
-        if !std::mem::take(&mut self.cold_read.is_here) {
+        if !std::mem::take(&mut self.cold_read.is_here) || self.cold_read.length.take().is_some() {
             return;
         }
         let ColdRead { record, value, .. } = std::mem::take(&mut self.cold_read);
@@ -227,9 +267,19 @@ impl Shards {
     /// Drops the temporary copy of an item (the cold read) without storing it.
     #[inline]
     pub fn drop_cold_read(&mut self) {
-        (self.cold_read.is_here, self.cold_read.is_overlay, self.cold_read.value) = (false, false, None);
+        if let Some(value) = self.cold_read.value.take()
+            && !self.cold_read.is_overlay
+        {
+            self.memory.charge_while_shared(value);
+        }
+        (self.cold_read.is_here, self.cold_read.is_overlay, self.cold_read.length) = (false, false, None);
     }
 
+    /// The length of the value that reads currently see, if they see only its first bytes.
+    #[inline]
+    pub fn described_length(&self) -> Option<usize> {
+        self.cold_read.length
+    }
     /// True if reads currently see a temporary copy of an item (a cold read) that is not stored in memory.
     #[inline]
     pub(super) fn has_cold_read(&self) -> bool {
@@ -254,7 +304,7 @@ impl Shards {
         let is_unpromoted = self.are_writes_paused && self.store_unpromoted(shard, key, &put);
         let is_here = is_unpromoted || self.store_silently(shard, key, &put);
         if is_here {
-            self.observers.tiers[shard].note_promotion(l2::id_of(key.keyspace.0, key.place.hash));
+            self.observers.tiers[shard].note_promotion(key);
         }
         if is_here && self.is_replica {
             self.demote_later(shard, key);
@@ -286,41 +336,6 @@ impl Shards {
         result.is_ok()
     }
 
-    /// Offers the next items to the tiers, accessed ones first, and keeps them in memory. Returns false when done. A
-    /// replica offers none, since its primary decides what is in memory.
-    pub fn spill(&mut self, at: &mut SpillCursor) -> bool {
-        let Shards { shards, observers, routing, now_ms, is_replica, .. } = self;
-        let (tiers, fences) = (&mut observers.tiers, &observers.fences);
-        tiers.iter_mut().for_each(Tier::stop_recounts);
-        if at.round > 1 || tiers.is_empty() || *is_replica {
-            return false;
-        }
-        let mut is_refused = false;
-        let next = shards[at.shard].store().visit(item::Keyspace(at.keyspace), at.cursor, SPILLED_AT_ONCE, |removed| {
-            let key = Key { keyspace: removed.keyspace, place: routing.place(removed.key), bytes: removed.key };
-            if removed.was_used == (at.round == 0) && !fences[at.shard].bans.is_dead(&key, removed.record) {
-                let hash = key.place.hash;
-                let refusal = changes::offer(&mut tiers[at.shard], hash, removed, *now_ms, true);
-                is_refused |= refusal.is_err_and(Rejection::is_temporary);
-            }
-        });
-        if is_refused {
-            // The disk is backlogged. Retry the same items; the tier skips those that it already has.
-            return true;
-        }
-        at.cursor = next;
-        if next == 0 {
-            at.keyspace += 1;
-        }
-        if usize::from(at.keyspace) == DATABASE_COUNT {
-            (at.shard, at.keyspace) = (at.shard + 1, 0);
-        }
-        if at.shard == shards.len() {
-            (at.shard, at.round) = (0, at.round + 1);
-        }
-        true
-    }
-
     /// Detaches the tiers at shutdown and returns them with their shard numbers.
     pub fn take_tiers(&mut self) -> Vec<(usize, Tier)> {
         let numbers: Vec<usize> = (0..self.observers.tiers.len()).map(|position| self.number_at(position)).collect();
@@ -329,7 +344,7 @@ impl Shards {
 
     /// The next disk operation and its shard number.
     pub fn next_disk_op(&mut self) -> Option<(usize, DiskOp)> {
-        self.read_budget.admit(&mut self.observers.tiers);
+        self.read_budget.admit(&mut self.observers.tiers, false);
         let mut tiers = self.observers.tiers.iter_mut().enumerate();
         let (position, op) = tiers.find_map(|(at, tier)| Some((at, tier.next_op()?)))?;
         Some((self.number_at(position), op))
@@ -337,7 +352,7 @@ impl Shards {
 
     /// The next pending SSD read for a key ID that `is_urgent` accepts, and its shard number.
     pub fn next_urgent_read(&mut self, is_urgent: impl Fn(u64) -> bool) -> Option<(usize, DiskOp)> {
-        self.read_budget.admit(&mut self.observers.tiers);
+        self.read_budget.admit(&mut self.observers.tiers, true);
         let mut tiers = self.observers.tiers.iter_mut().enumerate();
         let (position, op) = tiers.find_map(|(at, tier)| Some((at, tier.next_urgent_read(&is_urgent)?)))?;
         Some((self.number_at(position), op))
@@ -356,13 +371,13 @@ impl Shards {
         let shard = self.position_of(number);
         let awaited = self.observers.tiers[shard].awaited(read);
         let was_changed = self.observers.tiers[shard].was_changed(read);
-        let mut fetched = self.observers.tiers[shard].read_done(read, bytes, self.now_ms);
-        let shared =
-            if let Fetched::Large(large) = &mut fetched { Some(Bytes::from(large.take_value())) } else { None };
+        let fetched = self.observers.tiers[shard].read_done(read, bytes, self.now_ms);
+        let shared = if let Fetched::Large(large) = &fetched { Some(large.value.clone()) } else { None };
         let (key, now_ms, mut buffer) = (awaited?, self.now_ms, Vec::new());
         let found = match &fetched {
             Fetched::Hit { item, promotes } => plain(&mut self.decompressor, *item, &mut buffer).zip(Some(*promotes)),
-            Fetched::Large(large) => Some((l2::Item { value: shared.as_deref(), ..large.item() }, true)),
+            Fetched::Large(large) => Some((large.item(), true)),
+            Fetched::Described { item, length } => return self.describe(shard, key, item, *length),
             Fetched::Miss => None,
             Fetched::Continued | Fetched::Background => return None,
         };
@@ -399,6 +414,20 @@ impl Shards {
             None => ReadOutcome::Settled,
         };
         Some(FinishedRead { key, outcome })
+    }
+
+    /// Makes the head of a large item readable.
+    fn describe(&mut self, shard: usize, id: u64, item: &l2::Item<'_>, length: usize) -> Option<FinishedRead> {
+        let (record, first) = (item.record, item.value.unwrap_or_default());
+        if record.kind().class() != Class::String && values::has_expiring_elements(first) {
+            // Only its elements tell whether it still exists.
+            let key = Key { keyspace: record.keyspace(), place: self.routing.place(record.key()), bytes: record.key() };
+            let is_reading = matches!(self.observers.tiers[shard].look_up(&key, true, self.now_ms), LookUp::Reading(_));
+            return (!is_reading).then_some(FinishedRead { key: id, outcome: ReadOutcome::Changed });
+        }
+        self.cold_read.take(id, item, None);
+        self.cold_read.length = Some(length);
+        Some(FinishedRead { key: id, outcome: ReadOutcome::Described })
     }
 
     /// Abandons a read that will not start or has timed out. Returns the key ID under which requests wait.

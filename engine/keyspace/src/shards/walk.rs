@@ -74,6 +74,10 @@ impl Shards {
         while visited < count {
             let Some(home) = self.owners.get(number).filter(|home| home.core == self.core) else { break };
             let shard = &self.shards[usize::from(home.position)];
+            if let Some(tier) = self.observers.tiers.get(usize::from(home.position)) {
+                tier.moved
+                    .enter_scan(cursor == u64::from(shard.slots().start) << CURSOR_SLOT_SHIFT, self.observers.clock_ms);
+            }
             cursor = match shard.store().len(keyspace) {
                 0 => 0,
                 _ => shard.store().scan(keyspace, cursor, count - visited, |key, item| {

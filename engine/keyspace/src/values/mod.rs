@@ -187,6 +187,11 @@ pub(crate) fn is_fully_expired(bytes: &[u8], now_ms: u64) -> bool {
     !is_opaque && Elements::of_bytes(bytes).is_none_or(|elements| elements.len(now_ms) == 0)
 }
 
+/// True if elements may have a TTL in the packed collection that begins with these bytes.
+pub(crate) fn has_expiring_elements(first_bytes: &[u8]) -> bool {
+    Packed::parse(first_bytes).is_none_or(|packed| packed.is_timed)
+}
+
 /// The earliest expiry time of an item's elements.
 pub(crate) fn next_expiry_ms(item: &Item<'_>) -> Option<u64> {
     match item.value {

@@ -249,6 +249,12 @@ pub struct Connection {
     pub message_bytes: usize,
     /// The size of the large values that its unsent replies refer to, as last counted in the core's total.
     pub referenced_bytes: usize,
+    /// It had something to send when those were counted.
+    pub is_sendable: bool,
+    /// Eviction has made room for so many bytes of its unfinished request.
+    pub cleared_bytes: usize,
+    /// Since when it has waited for that, in monotonic microseconds.
+    pub clearing_since_us: Option<u64>,
     /// Its unsent output includes pub/sub messages or invalidations.
     pub has_messages: bool,
     /// When the send in flight began or last advanced.
@@ -327,6 +333,9 @@ impl Connection {
             promised_bytes: 0,
             message_bytes: 0,
             referenced_bytes: 0,
+            is_sendable: false,
+            cleared_bytes: 0,
+            clearing_since_us: None,
             has_messages: false,
             sending_since_us: now_us,
             reading: None,
@@ -475,6 +484,7 @@ let Connection {
             is_probing: _, received_bytes: _, sent_bytes: _, dirty: _, on_run_list: _, commands_left: _, bytes_left: _,
             served_in_tick: _, progress_us: _, over_soft_since_us: _, active_us: _, rearmed_us: _, is_unix: _,
             linger_until_us: _, in_flight: _, corked_until_us: _, charged_bytes: _, unread_bytes: _, promised_bytes: _,
+            is_sendable: _, cleared_bytes: _, clearing_since_us: _,
             message_bytes: _, referenced_bytes: _, has_messages: _, sending_since_us: _, reading: _, may_overdraw: _,
             waiting_bytes: _, grant: _, asked_us: _, granted_us: _, size_estimate: _, is_awaiting: _,
         } = self;

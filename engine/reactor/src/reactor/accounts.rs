@@ -103,6 +103,7 @@ impl Core {
             accounts: self.cache.accounts.own,
             charged_bytes: memory.charged_bytes() + self.cache.accounts.overflow_bytes,
             referenced_bytes: self.buffers.referenced_bytes as u64,
+            sendable_bytes: self.buffers.sendable_bytes as u64,
             largest_removed_bytes: memory.removed_bytes()[1],
             waiting_bytes: (self.buffers.waiting_bytes as u64).max(self.grants.has_queue().into()),
             overdrawn_bytes,
@@ -122,6 +123,9 @@ impl Core {
     #[inline(never)]
     pub(super) fn review_accounts(&mut self) {
         let [own, others] = self.share_accounts();
+        if self.cache.has_tiers() {
+            self.cache.review_ssd_reads(own.sendable_bytes + others.sendable_bytes);
+        }
         let (accounts, pressure) = (&self.cache.accounts, &mut self.pressure);
         pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
         pressure.others_waiting_bytes = others.waiting_bytes;
@@ -155,6 +159,10 @@ impl Core {
             || self.pressure.has_waiting_requests
             || self.pressure.holders.is_active()
             || self.cache.lacks_reply_memory
+            || self.cache.has_tiers()
+                && (own.referenced_bytes > 0
+                    || own.accounts[Account::RemovedValues] > 0
+                    || self.cache.shards.has_waiting_ssd_reads())
             || self.cache.pubsub.ledger.held_bytes() > REVIEW_AFTER_BYTES
             || DRAINED.iter().any(is_filling);
     }
@@ -171,7 +179,7 @@ impl Core {
     }
 
     /// Whether the readers of removed values are surveyed, whether removals wait for them, and whether all writes wait
-    /// for a snapshot. Values held by the SSD tier or a migration drain by themselves.
+    /// for a snapshot. Values held by a migration drain by themselves.
     fn review_removed_values(&self, own: &MemoryLoad, others: &MemoryLoad) -> [bool; 3] {
         let accounts = &self.cache.accounts;
         // One value of any size may exceed the share.

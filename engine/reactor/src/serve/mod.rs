@@ -101,20 +101,30 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
         && reactor.clock().now().mono_us < until_us
         && reactor.core().cache.shards.spill(&mut spilling)
     {
-        tick(reactor, Wait::No)?;
+        let is_behind = reactor.core().cache.shards.observers.is_tier_backlogged();
+        tick(reactor, if is_behind { Wait::AtMost(Duration::from_millis(1)) } else { Wait::No })?;
     }
     if reactor.core().cache.shards.is_lent() {
         // The core that borrowed the shards has failed.
         return Ok(Vec::new());
     }
+    let (core, late_count) = (reactor.core().id().index(), reactor.core().cache.shards.unspilled_count(&spilling));
+    if late_count + spilling.refused_count > 0 {
+        tracing::warn!(
+            "SSD tier: core {core} has not written all its items before the shutdown: {late_count} for lack of time, and \
+             {} because of l2-max-value-size, l2-size, l2-seen-min or l2-write-rate",
+            spilling.refused_count
+        );
+    }
     reactor.core().cache.shards.observers.write_tiers();
     tick(reactor, Wait::No)?;
-    while !reactor.core().disk.is_idle() {
+    while !reactor.core().disk.is_idle() || reactor.core().cache.shards.ssd_transit_bytes()[0] > 0 {
         if reactor.clock().now().mono_us > until_us + SPILL_US_MAX {
             tracing::error!("SSD writes timed out during shutdown; the next start recovers as after a crash");
             return Ok(Vec::new());
         }
-        tick(reactor, Wait::AtMost(DRAINED_SLEEP))?;
+        reactor.core().cache.shards.observers.write_tiers();
+        tick(reactor, Wait::AtMost(Duration::from_millis(1)))?;
     }
     Ok(reactor.core().cache.take_tiers())
 }

@@ -154,6 +154,7 @@ impl EventLog {
 }
 
 fn log_incident(incident: Incident, IncidentSummary { count, example }: &IncidentSummary, settings: &Settings) {
+    use Incident::{SsdBusy, SsdFull, SsdIndexFull, SsdOversized, SsdRefused};
     const SEE: &str = "see the accounts in INFO memory";
     let (more, limit, policy) = (more(count - 1), settings.maxmemory >> 20, settings.maxmemory_policy.name());
     let closed = |why: &str| warn!("closed {example}: {why}{more}");
@@ -164,11 +165,10 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
             "evicted a list, stream or sorted set: if it was a job queue, its jobs are lost; \
              for queues, set maxmemory-policy noeviction"
         ),
-        Incident::SsdFull => warn!("the SSD tier drops its oldest items during {example}: {count} lost; raise l2-size"),
-        Incident::SsdBusy => warn!("the SSD tier cannot keep up with evictions: {count} lost; see INFO l2"),
+        SsdFull | SsdBusy | SsdOversized | SsdIndexFull | SsdRefused => log_ssd_loss(incident, *count, example),
         Incident::SsdExpirySkipped => warn!("too many SSD keys have a TTL: no `expired` event for {count}"),
-        Incident::SsdRefused => {
-            warn!("items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO")
+        Incident::SsdScanIncomplete => {
+            warn!("a SCAN may have missed keys, since too many left the SSD meanwhile{more}")
         }
         Incident::RequestTooLong => warn!("-OOM for a request from {example}: it is too large for maxmemory{more}"),
         Incident::TooManyClients => warn!("maxclients ({}) is reached: refused {example}{more}", settings.maxclients),
@@ -221,6 +221,18 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         Incident::Tls => closed("TLS is not supported on this port; use tls-port"),
         Incident::TlsFailed => warn!("TLS error with {example}{more}"),
         Incident::Unauthenticated => closed("unauthenticated clients hold too much memory or too many slots"),
+    }
+}
+
+fn log_ssd_loss(incident: Incident, count: u64, example: &str) {
+    match incident {
+        Incident::SsdFull => warn!("the SSD tier drops its oldest items during {example}: {count} lost; raise l2-size"),
+        Incident::SsdBusy => warn!("the SSD tier cannot keep up with evictions: {count} lost; see INFO l2"),
+        Incident::SsdOversized => {
+            warn!("values are too large for the SSD tier: {count} lost; raise l2-max-value-size or l2-size")
+        }
+        Incident::SsdIndexFull => warn!("the index of the SSD tier is full: {count} lost; lower l2-item-size"),
+        _ => warn!("items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO"),
     }
 }
 

@@ -16,6 +16,8 @@ const HOT_SHARE_MIN: f64 = 0.25;
 const BUSY_LOAD: f64 = 0.7;
 /// The load is uneven if one core is above the first value and the mean of the others is below the second.
 const UNEVEN_LOADS: [f64; 2] = [0.8, 0.3];
+/// An index that is sized right also displaces a few items.
+const DROPPED_SHARE_MAX: f64 = 0.05;
 /// One percent of a minute, from which late ticks show in the 99th percentile.
 const LATE_MS_PER_CORE: f64 = 600.0;
 
@@ -108,6 +110,28 @@ pub(super) fn overloaded(status: &Status) -> Option<Problem> {
 pub(super) fn late_ticks(status: &Status) -> Option<Problem> {
     (status.late.ms() >= LATE_MS_PER_CORE * status.cores.len() as f64).then_some(())?;
     found(Notice, format!("Ticks were late for {}", status.late.summary()?), &status.late.causes.first()?.remedy)
+}
+
+pub(super) fn ssd_dropping(status: &Status) -> Option<Problem> {
+    let ssd = status.ssd.as_ref()?;
+    let causes = [
+        (
+            ssd.oversized,
+            "they are too large",
+            "Raise `l2-max-value-size`, or `l2-size`: a value must fit half a shard's file.",
+        ),
+        (ssd.displaced, "its index is full", "Lower `l2-item-size`, and start once with `--l2-reset yes`."),
+        (ssd.late, "the disk is too slow", "Raise `maxmemory` or `l2-seen-min`, or add a disk to `l2-path`."),
+        (ssd.throttled, "of its write limit", "Raise `l2-write-rate`, or `l2-seen-min` to write fewer items."),
+    ];
+    let (dropped, cause, remedy) = causes.into_iter().max_by_key(|(count, ..)| *count)?;
+    // One large value counts for more than its share of the items.
+    let (dropped, cause, remedy) = match dropped as f64 > ssd.admitted as f64 * DROPPED_SHARE_MAX {
+        true => (dropped, cause, remedy),
+        false => Some(causes[0]).filter(|_| ssd.oversized > 0)?,
+    };
+    let summary = format!("The SSD tier has dropped {} in the last minute, because {cause}", plural(dropped, "item"));
+    found(if dropped == ssd.throttled { Notice } else { Warning }, summary, remedy)
 }
 
 pub(super) fn ssd_overloaded(status: &Status) -> Option<Problem> {

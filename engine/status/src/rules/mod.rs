@@ -70,6 +70,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("overloaded", Scope::Server, 3, load::overloaded),
     rule("late-ticks", Scope::Server, 5, load::late_ticks),
     rule("ssd-overloaded", Scope::Server, 3, load::ssd_overloaded),
+    rule("ssd-dropping", Scope::Server, 0, load::ssd_dropping),
     rule("too-many-clients", Scope::Server, 0, load::too_many_clients),
     rule("reload-failed", Scope::Server, 0, security::reload_failed),
     rule("certificate-expiring", Scope::Server, 0, security::certificate_expiring),

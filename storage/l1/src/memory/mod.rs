@@ -50,6 +50,8 @@ pub(crate) use transfer::Charges;
 use std::io;
 
 use item::INLINE_VALUE_BYTES_MAX;
+use slack::Slack;
+use soft_limit::SoftLimit;
 
 use crate::eviction::ghost::Ghost;
 use crate::eviction::misses::Misses;
@@ -63,12 +65,11 @@ use admission::Operation;
 use cursors::Cursors;
 use defrag::{Defrag, Reading};
 use excess::Excess;
+pub use orphans::Handover;
 use orphans::Orphans;
 use pins::Pins;
 use pool::Pool;
 use quota::Quota;
-use slack::Slack;
-use soft_limit::SoftLimit;
 
 /// The minimum limit per core. The open segments and indexes of eight stores take a quarter of it.
 pub const LIMIT_BYTES_MIN: u64 = 8 * 1024 * 1024;
@@ -359,6 +360,16 @@ impl Memory {
     /// Takes a heap value that a store removed. It stays charged while replies still reference it.
     pub(crate) fn orphan(&mut self, value: HeapValue) {
         self.account.other_bytes += self.orphans.add(value);
+    }
+
+    /// Charges a value that no store has, for as long as replies refer to it.
+    pub fn charge_while_shared(&mut self, value: bytes::Bytes) {
+        self.orphan(HeapValue::Bytes(value));
+    }
+
+    /// The handle through which removed values are taken over.
+    pub fn handover(&self) -> Handover {
+        self.orphans.handover.clone()
     }
 
     /// Runs `evict`, and records the orphans that it adds.

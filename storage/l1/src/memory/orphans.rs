@@ -7,6 +7,9 @@
 use bytes::Bytes;
 
 use crate::heap::{Heap, HeapValue, Object};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Values checked per step.
 const SWEEP_STEPS: usize = 256;
@@ -16,6 +19,22 @@ const FREE_STEPS: usize = 32;
 /// Objects up to this size are freed at once. A sweep works on only one queued object, so it could not keep up with the
 /// hundreds of small ones that eviction may drop per tick.
 const FREED_AT_ONCE_BYTES_MAX: usize = 64 * 1024;
+
+/// Tells a `Memory` that another owner takes over the value that it is removing, and accounts for it from then on.
+// Atomics: only the thread that has the `Memory` uses it. The callback of an eviction cannot borrow that.
+#[derive(Clone, Debug, Default)]
+pub struct Handover(Arc<AtomicUsize>);
+
+impl Handover {
+    /// Call just before the store drops the value.
+    pub fn take(&self, value: &Bytes) {
+        self.0.store(value.as_ptr().addr(), Relaxed);
+    }
+
+    fn has_taken(&self, value: &Bytes) -> bool {
+        self.0.swap(0, Relaxed) == value.as_ptr().addr()
+    }
+}
 
 /// Values that outlive their items, and their total charge.
 #[derive(Default)]
@@ -31,6 +50,7 @@ pub(super) struct Orphans {
     pub(super) evicted_bytes: u64,
     /// The index at which the next sweep resumes.
     next: usize,
+    pub(super) handover: Handover,
 }
 
 impl Orphans {
@@ -54,7 +74,9 @@ impl Orphans {
     pub(super) fn add(&mut self, value: HeapValue) -> u64 {
         let charge = match value {
             // An empty buffer, as in a vacant place of the heap, is static, and so would never become unique.
-            HeapValue::Bytes(bytes) if bytes.is_empty() || bytes.is_unique() => return 0,
+            HeapValue::Bytes(bytes) if bytes.is_empty() || bytes.is_unique() || self.handover.has_taken(&bytes) => {
+                return 0;
+            }
             HeapValue::Bytes(bytes) => {
                 let charge = Heap::charge_of(bytes.len()) as u64;
                 self.largest_bytes = if self.values.is_empty() { charge } else { self.largest_bytes.max(charge) };

@@ -6,9 +6,10 @@
 //!
 //! Invariant: a region's count is that of its marked slots and counted pending items that have not been flushed.
 
-use item::Record;
+use item::{Key, Record};
 
-use super::{Step, Tier, Walk};
+use super::large::CHUNK_BYTES;
+use super::{Step, Tier, Walk, id_of};
 use crate::frame::{self, Frame, Part};
 use crate::slot::Slot;
 
@@ -31,8 +32,6 @@ pub(super) struct Tally {
     has_frames: [bool; KEYSPACES],
     /// The end of the last frame.
     pub end: u32,
-    /// `end` when the oldest running scan began.
-    pub end_before_scans: u32,
     /// When the first item expires.
     expires_ms: Option<u64>,
     /// An earlier process wrote the region, and all its slots count for database 0.
@@ -78,15 +77,17 @@ impl Census {
 impl Tier {
     /// The keys of a keyspace that are not in memory. Until a recount, that includes expired and banned ones.
     pub fn key_count(&self, keyspace: u16) -> u64 {
-        let unwritten = self.large.iter().filter(|it| it.is_counted && it.item.item().record.keyspace().0 == keyspace);
-        let unwritten =
-            unwritten.filter(|it| !it.is_head_buffered && self.is_alive(it.epoch, it.item.item().record, 0));
         let total = self.census.totals.get(usize::from(keyspace)).filter(|_| !self.is_off());
-        total.map_or(0, |total| total + unwritten.count() as u64)
+        total.map_or(0, |total| total + self.queue.key_count(keyspace))
     }
 
-    /// Stops counting an item that is now in memory too. The next offer counts it again.
-    pub fn note_promotion(&mut self, id: u64) {
+    /// Stops counting an item that is now in memory too. The next offer counts it again. Memory takes back a queued item.
+    pub fn note_promotion(&mut self, key: &Key<'_>) {
+        let id = id_of(key.keyspace.0, key.place.hash);
+        self.note_move(key);
+        if self.dequeue(id).is_some() {
+            self.forget(id);
+        }
         self.count_as(id, None);
     }
 
@@ -118,7 +119,7 @@ impl Tier {
 
     /// Starts a recount that passes every item with a TTL. Returns false during another recount or a shutdown.
     pub fn recount_expiring(&mut self, now_ms: u64) -> bool {
-        let may_begin = !self.is_recounting() && self.census.rests_until_ms != u64::MAX;
+        let may_begin = !self.is_recounting() && !self.is_stopping();
         if may_begin {
             self.begin_recount(now_ms, |it| it.is_assumed || it.expires_ms.is_some());
         }
@@ -144,6 +145,11 @@ impl Tier {
         self.census.recount.is_some()
     }
 
+    /// True after `stop_recounts`.
+    pub fn is_stopping(&self) -> bool {
+        self.census.rests_until_ms == u64::MAX
+    }
+
     /// Ends all recounts, for a shutdown.
     pub fn stop_recounts(&mut self) {
         (self.census.recount, self.census.rests_until_ms) = (None, u64::MAX);
@@ -159,7 +165,7 @@ impl Tier {
         let (mut walk, began_ms) = self.census.recount.take()?;
         let bytes = match self.step(&mut walk, now_ms) {
             Step::Item(item) => {
-                id_in_memory(item.record).into_iter().for_each(|id| self.note_promotion(id));
+                id_in_memory(item.record).into_iter().for_each(|id| _ = self.count_as(id, None));
                 Some(item.record.bytes().len() + item.value.map_or(0, <[u8]>::len))
             }
             Step::Skipped(bytes) => Some(bytes),
@@ -176,18 +182,26 @@ impl Tier {
     /// Corrects the mark of an indexed frame. `record` is `None` if its item is no longer valid.
     pub(super) fn recount_frame(&mut self, frame: &Frame<'_>, file_offset: u64, record: Option<Record<'_>>) {
         let Some(record) = record else {
-            // A backup ignores later flushes. It finds a head among the retained frames, but a chunk only in the index.
-            if frame.part != Part::Chunk {
-                self.retain(frame.id);
-                return self.unindex(frame.id);
-            }
-            self.count_as(frame.id, None);
-            return;
+            self.retain(frame.id);
+            return self.unindex(frame.id);
         };
         self.note_frame(file_offset, frame.bytes, record, frame.part);
-        self.count_as(frame.id, (frame.part != Part::Chunk).then_some(record.keyspace().0));
+        self.set_is_chunk(frame.id, false);
+        self.count_as(frame.id, Some(record.keyspace().0));
     }
 
+    /// Like `recount_frame`, for a chunk. It stays in the index even if it was flushed, since a backup may need it.
+    pub(super) fn recount_chunk(&mut self, id: u64, file_offset: u64) {
+        self.census.regions[self.geometry.region_of(file_offset).0 as usize].has_large = true;
+        self.set_is_chunk(id, true);
+        self.count_as(id, None);
+    }
+
+    fn set_is_chunk(&mut self, id: u64, is_chunk: bool) {
+        if let Some((at, slot)) = self.shared.index.position(&self.shared.words, id) {
+            self.shared.words.set(at, slot.for_chunk(is_chunk).0);
+        }
+    }
     /// Takes the items that an earlier process has left for keys of database 0.
     pub(super) fn begin_census(&mut self) {
         let (all, end) = (self.shared.index.all(), self.geometry.region_bytes);
@@ -197,8 +211,10 @@ impl Tier {
         self.census.marks = vec![NO_MARK; all.end];
         let keyspace = (self.databases() % KEYSPACES as u64) as u16;
         for at in all {
-            if let Some(slot) = Slot::of(self.shared.words.get(at)) {
-                self.mark((at, slot), Some(keyspace));
+            match Slot::of(self.shared.words.get(at)) {
+                Some(slot) if slot.is_chunk() => self.largest_bytes += CHUNK_BYTES,
+                Some(slot) => _ = self.mark((at, slot), Some(keyspace)),
+                None => {}
             }
         }
     }
@@ -245,7 +261,6 @@ impl Tier {
 
     /// Sets the keyspace that an item counts for, wherever it is, and returns the previous one.
     pub(super) fn count_as(&mut self, id: u64, keyspace: Option<u16>) -> Option<u16> {
-        self.large.iter_mut().filter(|it| it.id == id).for_each(|it| it.is_counted = keyspace.is_some());
         let Some(pending) = self.pending.get_mut(&id) else {
             return self.mark(self.shared.index.position(&self.shared.words, id)?, keyspace);
         };

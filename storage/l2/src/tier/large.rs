@@ -1,69 +1,55 @@
 //! Values that do not fit into one frame, and are stored in chunks.
 //!
 //! ```text
-//!   key ID --index--> head: [ record ][ hash, 8 | length, 8 | the first 64 bytes ]
-//!   hash of (key ID, value hash, position) --index--> chunk: [ record ][ 224 KiB ]
+//!   key ID --index--> head: [ record ][ version, 8 | length, 8 | the first 64 bytes ]
+//!   hash of (key ID, version, position) --index--> chunk: [ record ][ 224 KiB ]
+//!   hash of (key ID, 0, 0) --index--> marker: [ record ], written before the chunks
 //! ```
 //!
 //! Invariants
-//! - The head is written after all chunks. Until it is indexed, the value stays in memory, where lookups find it.
-//! - Only the head is invalidated. Chunks of another value have other IDs, and the value's hash is checked, so two
-//!   values are never mixed. A value that lacks a chunk is a miss.
+//! - The head is written after all chunks. Until it is indexed, the value stays in the queue, where lookups find it.
+//! - Only the head is invalidated. Each write has its own version, and a frame's checksum covers its ID, so two values
+//!   are never mixed. A value that lacks a chunk is a miss.
 
+use bytes::Bytes;
 use item::Record;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Item, Offer, Tier};
-use crate::admission::Rejection;
-use crate::frame::{self, FRAME_BYTES_MAX, Frame, Part};
-use crate::geometry::PIECE_BYTES;
+use super::{Item, Tier};
+use crate::frame::{FRAME_BYTES_MAX, Frame, Part};
 use crate::slot::Slot;
 use crate::stream::Kind;
 
 /// Leaves room in a frame for the record of the longest key.
-const CHUNK_BYTES: usize = 224 * 1024;
+pub(super) const CHUNK_BYTES: usize = 224 * 1024;
 /// The start of the value that the head holds. It tells a collection's type.
-const FIRST_BYTES: usize = 64;
-/// The hash and the length.
+pub(super) const FIRST_BYTES: usize = 64;
+/// The version and the length.
 const DESCRIPTION_BYTES: usize = 16;
 /// A value may take at most the file's size divided by this, so that its first chunks outlast its write.
-const FILE_DIVISOR: u64 = 4;
+const FILE_DIVISOR: u64 = 2;
+/// The limit on values of earlier releases, whose chunks the index does not mark.
+const UNMARKED_BYTES_MAX: usize = 16 << 20;
 
-/// An item with a value that is stored in chunks.
-#[derive(Debug)]
+/// An item that owns its record and shares its value.
+#[derive(Clone, Debug)]
 pub struct LargeItem {
     /// A valid record.
-    record: Vec<u8>,
-    value: Vec<u8>,
+    pub(super) record: Box<[u8]>,
+    /// Empty if the value is inside the record.
+    pub value: Bytes,
 }
 
 impl LargeItem {
     /// Borrows the record and the value.
     pub fn item(&self) -> Item<'_> {
         let record = Record::parse(&self.record).expect("it was parsed before it was copied");
-        Item { record, value: Some(&self.value) }
+        Item { record, value: (!self.value.is_empty()).then_some(&self.value) }
     }
 
-    /// Takes the value, and leaves an empty one.
-    pub fn take_value(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.value)
+    pub(super) fn bytes(&self) -> usize {
+        self.record.len() + self.value.len()
     }
-}
-
-/// A value on its way to the disk.
-#[derive(Debug)]
-pub(crate) struct LargeWrite {
-    pub id: u64,
-    /// The epoch at its admission.
-    pub epoch: u64,
-    pub item: LargeItem,
-    hash: u64,
-    kind: Kind,
-    /// The position of the next chunk to buffer.
-    at: usize,
-    pub is_head_buffered: bool,
-    /// It has not been promoted.
-    pub is_counted: bool,
 }
 
 /// A value whose chunks are being read.
@@ -71,34 +57,33 @@ pub(crate) struct LargeWrite {
 pub(super) struct Assembly {
     pub id: u64,
     pub epoch: u64,
-    hash: u64,
+    version: u64,
     pub length: usize,
-    item: LargeItem,
+    record: Box<[u8]>,
+    value: Vec<u8>,
 }
 
 impl Assembly {
     /// Starts with a head; `None` if that is malformed.
     pub fn begin(head: &Frame<'_>) -> Option<Assembly> {
-        let (hash, rest) = head.value?.split_first_chunk()?;
-        let (length, first) = rest.split_first_chunk()?;
-        let (hash, length) = (u64::from_le_bytes(*hash), usize::try_from(u64::from_le_bytes(*length)).ok()?);
-        let item = LargeItem { record: Record::parse(head.record).ok()?.bytes().to_vec(), value: first.to_vec() };
-        Some(Assembly { id: head.id, epoch: head.epoch, hash, length, item })
+        let ((version, length), value) = (description(head.value)?, first_bytes(head.value)?.to_vec());
+        let record = Record::parse(head.record).ok()?.bytes().into();
+        Some(Assembly { id: head.id, epoch: head.epoch, version, length, record, value })
     }
 
     pub fn is_complete(&self) -> bool {
-        self.item.value.len() >= self.length
+        self.value.len() >= self.length
     }
 
     /// The ID of the next chunk.
     pub fn next_id(&self) -> u64 {
-        chunk_id(self.id, self.hash, self.item.value.len())
+        chunk_id(self.id, self.version, self.value.len())
     }
 
     /// Appends a frame. Returns false if it is not the next chunk, or the value cannot be allocated.
     pub fn add(&mut self, frame: &Frame<'_>) -> bool {
         let chunk = frame.value.filter(|_| frame.part == Part::Chunk && frame.id == self.next_id());
-        let value = &mut self.item.value;
+        let value = &mut self.value;
         let has_room = value.try_reserve_exact(self.length.saturating_sub(value.len())).is_ok();
         chunk.filter(|_| has_room).map(|chunk| value.extend_from_slice(chunk)).is_some()
     }
@@ -109,112 +94,55 @@ pub(super) fn first_bytes(head: Option<&[u8]>) -> Option<&[u8]> {
     head?.get(DESCRIPTION_BYTES..)
 }
 
-fn chunk_id(id: u64, hash: u64, at: usize) -> u64 {
-    xxh3_64([id, hash, at as u64].map(u64::to_le_bytes).as_flattened())
+/// The version and the length of the value, from a head's content.
+pub(super) fn description(head: Option<&[u8]>) -> Option<(u64, usize)> {
+    let [version, length, ..] = *head?.as_chunks().0 else { return None };
+    Some((u64::from_le_bytes(version), usize::try_from(u64::from_le_bytes(length)).ok()?))
+}
+
+/// The content of a head.
+pub(super) fn head_of(version: u64, value: &[u8]) -> Vec<u8> {
+    [&version.to_le_bytes()[..], &(value.len() as u64).to_le_bytes(), &value[..FIRST_BYTES]].concat()
+}
+
+pub(super) fn chunk_id(id: u64, version: u64, at: usize) -> u64 {
+    xxh3_64([id, version, at as u64].map(u64::to_le_bytes).as_flattened())
+}
+
+/// The IDs of all chunks of a value.
+pub(super) fn chunk_ids(id: u64, version: u64, length: usize) -> impl DoubleEndedIterator<Item = u64> {
+    (FIRST_BYTES..length).step_by(CHUNK_BYTES).map(move |at| chunk_id(id, version, at))
+}
+
+/// The marker is older than the chunks, and is never moved. So while the tier has it, reclaim has dropped no chunk.
+pub(super) fn marker_id(id: u64) -> u64 {
+    chunk_id(id, 0, 0)
+}
+
+/// The limits of a tier that can change while it runs, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SizeLimits {
+    /// The largest value that is stored in chunks.
+    pub value_bytes: usize,
+    /// The largest collection, which has to be serialized first.
+    pub collection_bytes: usize,
+    /// The items that wait to be written, in all tiers of the `Budget`. One may always wait.
+    pub unwritten_bytes: usize,
+    /// The names of the keys that have moved during a scan.
+    pub moved_bytes: usize,
 }
 
 impl Tier {
-    /// Sets the size of the largest value that is stored in chunks. Initially none is.
-    pub fn set_value_bytes_max(&mut self, bytes: usize) {
+    /// Sets the limits. Initially no value is stored in chunks.
+    pub fn set_limits(&mut self, limits: SizeLimits) {
         let of_file = usize::try_from(self.geometry.file_bytes() / FILE_DIVISOR).unwrap_or(usize::MAX);
-        self.value_bytes_max = bytes.min(of_file);
+        self.limits = SizeLimits { value_bytes: limits.value_bytes.min(of_file), ..limits };
+        self.moved.bytes_max = limits.moved_bytes;
     }
 
-    /// No larger value is admitted.
-    pub fn value_bytes_max(&self) -> usize {
-        self.value_bytes_max.max(FRAME_BYTES_MAX)
-    }
-
-    /// The valid large items that have not reached the disk yet, which a walk that begins now does not find.
-    pub fn unwritten_large(&self, now_ms: u64) -> impl Iterator<Item = Item<'_>> {
-        let items = self.large.iter().map(|write| (write.item.item(), write.epoch));
-        items.filter(move |(item, epoch)| self.is_alive(*epoch, item.record, now_ms)).map(|(item, _)| item)
-    }
-
-    pub(super) fn large_bytes(&self) -> usize {
-        self.large.iter().map(|write| write.item.value.len()).sum()
-    }
-
-    /// The number of write buffers that the unwritten values are equal to.
-    pub(super) fn large_pieces(&self) -> usize {
-        self.large_bytes() / PIECE_BYTES
-    }
-
-    /// Admits an item that is too large for one frame.
-    pub(super) fn take_large(&mut self, id: u64, kind: Kind, offer: &Offer<'_>, now_ms: u64) -> Result<(), Rejection> {
-        let (record, value) = (offer.record, offer.value.unwrap_or_default());
-        let chunk_frame_bytes = frame::bytes_for(record.bytes().len() + CHUNK_BYTES, self.tag_bytes);
-        if value.len() > self.value_bytes_max || chunk_frame_bytes > FRAME_BYTES_MAX {
-            return Err(Rejection::Size);
-        }
-        if self.large.iter().any(|write| write.id == id) {
-            return Err(Rejection::Held);
-        }
-        // The first chunk is the oldest, so reclaim drops it before the others.
-        let hash = xxh3_64(value);
-        if self.holds(id) && self.holds(chunk_id(id, hash, FIRST_BYTES)) {
-            return Err(Rejection::Held);
-        }
-        if self.large_pieces() >= self.pieces_max {
-            return Err(Rejection::Busy);
-        }
-        self.admission.admit(id, value.len(), offer.uses, record.expires_at_ms(), now_ms)?;
-        self.forget(id);
-        let epoch = self.shared.epoch_of(record, (self.slot_of)(record.key()));
-        let item = LargeItem { record: record.bytes().to_vec(), value: value.to_vec() };
-        self.large.push(LargeWrite {
-            id,
-            epoch,
-            item,
-            hash,
-            kind,
-            at: FIRST_BYTES,
-            is_head_buffered: false,
-            is_counted: true,
-        });
-        self.stats.admitted += 1;
-        self.stats.admitted_bytes += value.len() as u64;
-        Ok(())
-    }
-
-    /// Buffers at most one frame of each unwritten value, and forgets the values that have been written.
-    pub(crate) fn write_large(&mut self) {
-        let mut large = std::mem::take(&mut self.large);
-        large.retain_mut(|write| self.write_next_frame(write));
-        self.large = large;
-    }
-
-    /// Returns false once the value needs to stay in memory no longer.
-    fn write_next_frame(&mut self, write: &mut LargeWrite) -> bool {
-        let (record, value) = (write.item.item().record, &write.item.value);
-        if write.is_head_buffered {
-            return self.pending.contains_key(&write.id);
-        }
-        if !self.is_alive(write.epoch, record, 0) {
-            return false;
-        }
-        if self.writing.len() >= self.pieces_max {
-            return true;
-        }
-        let id_at = |at| chunk_id(write.id, write.hash, at);
-        if let Some(chunk) = value.get(write.at..).and_then(|rest| rest.chunks(CHUNK_BYTES).next()) {
-            let id = id_at(write.at);
-            self.forget(id);
-            if self.buffer_item(write.kind, (id, Part::Chunk), record, Some(chunk), None).is_some() {
-                write.at += chunk.len();
-            }
-        } else if !(FIRST_BYTES..value.len()).step_by(CHUNK_BYTES).any(|at| self.pending.contains_key(&id_at(at))) {
-            let head = [&write.hash.to_le_bytes()[..], &(value.len() as u64).to_le_bytes(), &value[..FIRST_BYTES]];
-            let buffered = self.buffer_item(write.kind, (write.id, Part::Head), record, Some(&head.concat()), None);
-            write.is_head_buffered = buffered.is_some();
-            if write.is_head_buffered && !write.is_counted {
-                self.note_promotion(write.id);
-            }
-        } else {
-            return true;
-        }
-        self.send(write.kind);
-        true
+    /// No larger collection is admitted.
+    pub fn collection_bytes_max(&self) -> usize {
+        self.limits.collection_bytes.min(self.limits.value_bytes).max(FRAME_BYTES_MAX)
     }
 
     /// The index slot of a value's next chunk, and its region's generation.
@@ -225,19 +153,19 @@ impl Tier {
 
     /// False if a head has outlived one of its chunks.
     pub(super) fn has_all_chunks(&self, head: &Frame<'_>) -> bool {
-        let [hash, length, ..] = *head.value.unwrap_or_default().as_chunks().0 else { return false };
-        let mut starts = (FIRST_BYTES..u64::from_le_bytes(length) as usize).step_by(CHUNK_BYTES);
-        starts.all(|at| self.holds(chunk_id(head.id, u64::from_le_bytes(hash), at)))
+        description(head.value)
+            .is_some_and(|(version, length)| chunk_ids(head.id, version, length).all(|id| self.holds(id)))
     }
 
     /// The most regions that are opened between the first chunk of a value and its head.
     pub(super) fn head_lag(&self) -> u64 {
-        let lag_bytes = 2 * (self.value_bytes_max + self.pieces_max * crate::PIECE_BYTES);
+        let value_bytes = self.limits.value_bytes.min(self.largest_bytes.max(UNMARKED_BYTES_MAX));
+        let lag_bytes = 2 * (value_bytes + self.pieces_max * crate::PIECE_BYTES);
         (lag_bytes.div_ceil(self.geometry.region_bytes as usize) + Kind::ALL.len()) as u64
     }
 
-    /// The item of a complete assembly, if it is intact and still valid.
-    pub(super) fn assembled(&self, Assembly { epoch, hash, item, .. }: Assembly, now_ms: u64) -> Option<LargeItem> {
-        (xxh3_64(&item.value) == hash && self.is_alive(epoch, item.item().record, now_ms)).then_some(item)
+    /// The item of a complete assembly, if it is still valid.
+    pub(super) fn assembled(&self, Assembly { epoch, record, value, .. }: Assembly, now_ms: u64) -> Option<LargeItem> {
+        Some(LargeItem { record, value: value.into() }).filter(|it| self.is_alive(epoch, it.item().record, now_ms))
     }
 }

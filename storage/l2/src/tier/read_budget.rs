@@ -1,42 +1,113 @@
-//! Limits the memory of the large values that the tiers of a core read at once. Further reads wait in their tier, in
-//! order of arrival, and the tiers take turns.
+//! Limits the memory of the large values that are read at once. Further reads wait in their tier, in order of arrival.
+//! The tiers of a core take turns, and so do the cores.
 //!
-//! Invariant: a read waits only while another one is running, so a value above the limit is read alone.
+//! ```text
+//!   head read --> waiting --it fits beside the values being read or sent--> reserved --evicted for--> running
+//! ```
+//!
+//! Invariant: a read waits only for another read, for a reply that is being sent, or for eviction. So a value above the
+//! limit is read alone.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::{DiskOp, ReadId, Tier};
 
-/// The limit that the tiers of one core share.
+/// Once the reads take the limit divided by this, the next one lets eviction make room first.
+const RESERVING_DIVISOR: usize = 8;
+/// The longest wait for that, in milliseconds: until eviction has begun, and until its items have been written.
+const EVICTION_MS_MAX: [u64; 2] = [10, 1000];
+/// A core that waits for room tries again within this time, in milliseconds.
+const RETRY_MS_MAX: u64 = 2;
+
+/// What the server's memory leaves for reads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadRoom {
+    /// The limit on the values that are being read or sent. With 0, they are read one at a time.
+    pub bytes_max: usize,
+    /// The size of those that are being sent, on all cores.
+    pub sending_bytes: usize,
+    /// Values that cannot be sent yet leave no room for any read.
+    pub is_full: bool,
+    /// The process is above its limit.
+    pub is_short_of_memory: bool,
+}
+
+/// The state of one core's turns.
 #[derive(Debug, Default)]
 pub struct ReadBudget {
-    /// The total length of the values that are read at once. With 0, they are read one at a time.
-    pub bytes_max: usize,
+    room: ReadRoom,
+    /// This core's number plus one.
+    core: usize,
+    /// The time of the last review, in Unix milliseconds, and the number of reviews.
+    now_ms: u64,
+    review_count: u64,
     /// The tier that starts a read next.
     turn: usize,
+    /// This core has admitted a read since it last found no room.
+    has_had_turn: bool,
 }
 
 impl ReadBudget {
-    /// Starts the waiting reads that fit. Call it before taking the operations of the tiers.
+    /// Call every millisecond while reads wait, once their memory has been charged.
+    pub fn review(&mut self, core: usize, room: ReadRoom, now_ms: u64) {
+        (self.core, self.room, self.now_ms, self.review_count) = (core + 1, room, now_ms, self.review_count + 1);
+    }
+
+    /// Starts the waiting reads that fit. Call it before taking the operations of the tiers. If the reads are urgent,
+    /// they wait only for each other.
     #[inline]
-    pub fn admit(&mut self, tiers: &mut [Tier]) {
-        if tiers.iter().any(|tier| !tier.large_reads.waiting.is_empty()) {
-            while self.admit_next(tiers).is_some() {}
+    pub fn admit(&mut self, tiers: &mut [Tier], is_urgent: bool) {
+        if tiers.iter().any(Tier::has_waiting_reads) {
+            while self.admit_next(tiers, is_urgent).is_some() {}
+            tiers.iter_mut().for_each(|tier| self.start_reserved(tier, is_urgent));
         }
     }
 
-    fn admit_next(&mut self, tiers: &mut [Tier]) -> Option<()> {
-        let held_bytes: usize = tiers.iter().map(|tier| tier.large_reads.held_bytes()).sum();
+    fn admit_next(&mut self, tiers: &mut [Tier], is_urgent: bool) -> Option<()> {
+        let is_idle = tiers.iter().all(|tier| tier.reading_bytes() == 0);
         let mut turns = (self.turn..self.turn + tiers.len()).map(|at| at % tiers.len());
         self.turn = turns.find(|at| !tiers[*at].large_reads.waiting.is_empty())?;
-        let Tier { large_reads, ops, .. } = &mut tiers[self.turn];
-        let (read, bytes, op) = large_reads
-            .waiting
-            .pop_front_if(|(_, bytes, _)| held_bytes == 0 || held_bytes + *bytes <= self.bytes_max)?;
+        let Tier { large_reads, ops, admission, .. } = &mut tiers[self.turn];
+        let (totals, bytes) = (admission.budget.totals(), large_reads.waiting.front()?.1);
+        let ReadRoom { bytes_max, sending_bytes, is_full, .. } = self.room;
+        let refused_core = totals.refused_core.load(Relaxed);
+        let is_wanted = ![0, self.core].contains(&refused_core)
+            && totals.refused_ms.load(Relaxed).abs_diff(self.now_ms) <= RETRY_MS_MAX;
+        let is_forced = is_urgent && is_idle;
+        if (is_full || is_wanted && self.has_had_turn) && !is_forced {
+            return None;
+        }
+        let add = |reading_bytes: usize| {
+            let held_bytes = reading_bytes + sending_bytes;
+            (is_forced || held_bytes == 0 || held_bytes + bytes <= bytes_max).then_some(reading_bytes + bytes)
+        };
+        let Ok(reading_bytes) = totals.reading_bytes.fetch_update(Relaxed, Relaxed, add) else {
+            totals.refused_ms.store(self.now_ms, Relaxed);
+            totals.refused_core.store(self.core, Relaxed);
+            self.has_had_turn = false;
+            return None;
+        };
+        let _ = totals.refused_core.compare_exchange(self.core, 0, Relaxed, Relaxed);
+        let (read, _, op) = large_reads.waiting.pop_front()?;
         large_reads.running.push((read, bytes));
-        ops.push_back(op);
-        self.turn += 1;
+        match self.review_count > 0 && reading_bytes + bytes > bytes_max / RESERVING_DIVISOR {
+            true => large_reads.reserved.push_back((self.review_count, self.now_ms, op)),
+            false => ops.push_back(op),
+        }
+        (self.turn, self.has_had_turn) = (self.turn + 1, true);
         Some(())
+    }
+
+    fn start_reserved(&self, tier: &mut Tier, is_urgent: bool) {
+        let wait_ms = EVICTION_MS_MAX[usize::from(tier.admission.budget.unwritten_bytes() > 0)];
+        let is_due = |(review, since_ms, _): &mut (u64, u64, DiskOp)| {
+            let has_room = !self.room.is_short_of_memory || self.now_ms.abs_diff(*since_ms) >= wait_ms;
+            is_urgent || *review != self.review_count && has_room
+        };
+        while let Some((.., op)) = tier.large_reads.reserved.pop_front_if(is_due) {
+            tier.ops.push_back(op);
+        }
     }
 }
 
@@ -44,6 +115,22 @@ impl Tier {
     /// True if this is the read of a large value that has been admitted.
     pub fn is_reading_large(&self, read: ReadId) -> bool {
         self.large_reads.running.iter().any(|(id, _)| *id == read)
+    }
+
+    /// The total length of the values that are being read. `held_bytes` does not include it.
+    pub fn reading_bytes(&self) -> usize {
+        self.large_reads.running.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// True if reads wait for memory.
+    #[inline]
+    pub fn has_waiting_reads(&self) -> bool {
+        !self.large_reads.waiting.is_empty() || !self.large_reads.reserved.is_empty()
+    }
+
+    /// Takes a read that waits for room. The caller withdraws it.
+    pub fn take_waiting_read(&mut self) -> Option<ReadId> {
+        self.large_reads.waiting.pop_front().map(|(read, ..)| read)
     }
 
     /// Lets each waiting read try one chunk. Call it when an admitted read has timed out, so that with a hung disk the
@@ -59,23 +146,21 @@ impl Tier {
             false => self.large_reads.waiting.push_back((read, value_bytes, op)),
         }
     }
-}
-
-/// A tier's reads of large values, each with the length of its value.
-#[derive(Debug, Default)]
-pub(super) struct LargeReads {
-    running: Vec<(ReadId, usize)>,
-    waiting: VecDeque<(ReadId, usize, DiskOp)>,
-}
-
-impl LargeReads {
-    /// The total length of the values that are being read.
-    pub fn held_bytes(&self) -> usize {
-        self.running.iter().map(|(_, bytes)| bytes).sum()
-    }
 
     /// Call when a read needs no more chunks, or is given up.
-    pub fn end(&mut self, read: ReadId) {
-        self.running.retain(|(id, _)| *id != read);
+    pub(super) fn end_large_read(&mut self, read: ReadId) {
+        for (_, bytes) in self.large_reads.running.extract_if(.., |(id, _)| *id == read) {
+            self.admission.budget.totals().reading_bytes.fetch_sub(bytes, Relaxed);
+        }
     }
+}
+
+/// A tier's reads of large values.
+#[derive(Debug, Default)]
+pub(super) struct LargeReads {
+    /// Those that count against the limit, with the lengths of their values.
+    running: Vec<(ReadId, usize)>,
+    /// The first operations of those that have not begun, with the review and the time of their admission.
+    reserved: VecDeque<(u64, u64, DiskOp)>,
+    waiting: VecDeque<(ReadId, usize, DiskOp)>,
 }

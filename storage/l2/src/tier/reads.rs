@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use item::{Key, KeyPlace, Keyspace, Record};
 
-use super::large::{Assembly, LargeItem};
+use super::large::{self, Assembly, LargeItem};
 use super::{DiskOp, Item, Pending, ReadId, Tier, id_of};
 use crate::frame::{self, Frame, Part};
 use crate::geometry::BLOCK_BYTES;
@@ -33,6 +33,13 @@ pub enum Fetched<'a> {
     },
     /// The last chunk of an item has arrived, and the item has not changed meanwhile.
     Large(LargeItem),
+    /// The head of a large item, which was all that was asked for.
+    Described {
+        /// The item, with only the first bytes of its value.
+        item: Item<'a>,
+        /// The length of the value.
+        length: usize,
+    },
     /// The item has more chunks. The next one is read under the same ID.
     Continued,
     /// The tier does not have the key after all.
@@ -61,6 +68,8 @@ pub(super) struct ItemRead {
     keyspace: u16,
     key: Box<[u8]>,
     pub promotes: bool,
+    /// Unless this is set, the read ends at the head of a large item.
+    needs_value: bool,
     large: Option<Box<Assembly>>,
 }
 
@@ -84,7 +93,7 @@ impl Tier {
 
     /// Marks a read as no longer awaited. It still completes normally, but later lookups start a new read.
     pub fn abandon(&mut self, read: ReadId) {
-        self.large_reads.end(read);
+        self.end_large_read(read);
         if let Some(Read::Item(ItemRead { id, promotes, .. })) = self.reads.get_mut(&read) {
             *promotes = false;
             if self.joinable.get(id) == Some(&read) {
@@ -124,18 +133,22 @@ impl Tier {
             && self.shared.index.find(&self.shared.words, id).is_some()
     }
 
-    /// Looks up a key that is not in memory, and queues a disk read if one is needed.
-    pub fn look_up(&mut self, key: &Key<'_>, now_ms: u64) -> LookUp<'_> {
+    /// Looks up a key that is not in memory, and queues a disk read if one is needed. The chunks of a large value are
+    /// read only if it `needs_value`.
+    pub fn look_up(&mut self, key: &Key<'_>, needs_value: bool, now_ms: u64) -> LookUp<'_> {
         if self.errors.is_off {
             return LookUp::Absent;
         }
         let (keyspace, id) = (key.keyspace.0, id_of(key.keyspace.0, key.place.hash));
-        if self.large.iter().any(|write| write.id == id) || self.pending.get(&id).is_some_and(|it| !it.is_moved_head) {
-            return self.unwritten(id, key, now_ms).map_or(LookUp::Absent, LookUp::Found);
+        if self.is_unwritten(id) {
+            return self.unwritten(key, now_ms).map_or(LookUp::Absent, LookUp::Found);
         }
         if let Some(read) = self.joinable.get(&id).copied() {
             // Another key may have the same hash.
             let is_same = self.item_read(read).is_some_and(|it| *it.key == *key.bytes && it.keyspace == keyspace);
+            if let Some(Read::Item(it)) = self.reads.get_mut(&read) {
+                it.needs_value |= needs_value && is_same;
+            }
             return if is_same { LookUp::Reading(read) } else { LookUp::Absent };
         }
         let Some(slot) = self.shared.index.find(&self.shared.words, id) else { return LookUp::Absent };
@@ -145,7 +158,10 @@ impl Tier {
             return LookUp::Absent;
         };
         let (read, key) = (ReadId(self.name()), key.bytes.into());
-        self.read_item(read, ItemRead { id, slot, generation, keyspace, key, promotes: true, large: None });
+        self.read_item(
+            read,
+            ItemRead { id, slot, generation, keyspace, key, promotes: true, needs_value, large: None },
+        );
         LookUp::Reading(read)
     }
 
@@ -170,10 +186,17 @@ impl Tier {
         (at, (slot.read_bytes() - at as usize % BLOCK_BYTES).min((end - at) as usize))
     }
 
+    /// True if the item with a key ID is in the queue or in a write buffer. While reclaim moves the head of a large value,
+    /// that is read from its old copy.
+    fn is_unwritten(&self, id: u64) -> bool {
+        self.queue.contains(id) || self.pending.get(&id).is_some_and(|it| it.part != Part::Head || it.carried.is_none())
+    }
+
     /// The item of a key whose write has not completed, if it is still valid.
-    fn unwritten(&self, id: u64, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
-        let (item, epoch) = match self.large.iter().find(|write| write.id == id) {
-            Some(write) => (write.item.item(), write.epoch),
+    pub fn unwritten(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
+        let id = id_of(key.keyspace.0, key.place.hash);
+        let (item, epoch) = match self.queue.get(id) {
+            Some((item, epoch)) => (item.item(), epoch),
             None => {
                 let frame = self.buffered(self.pending.get(&id)?)?;
                 (Item { record: Record::parse(frame.record).ok()?, value: frame.value }, frame.epoch)
@@ -229,7 +252,7 @@ impl Tier {
             let is_added = frame.is_some_and(|frame| large.add(&frame));
             let fetched = self.continue_large(read, ended, is_added.then_some(large), now_ms);
             if !matches!(fetched, Fetched::Continued) {
-                self.large_reads.end(read);
+                self.end_large_read(read);
             }
             return fetched;
         }
@@ -251,8 +274,18 @@ impl Tier {
             return Fetched::Miss;
         }
         self.shared.index.replace_if(&self.shared.words, id, slot, slot.hit());
+        if frame.part == Part::Head
+            && !ended.needs_value
+            && promotes
+            && self.has_all_chunks(&frame)
+            && let Some((_, length)) = large::description(frame.value)
+        {
+            self.stats.hits += 1;
+            return Fetched::Described { item: Item { record, value: large::first_bytes(frame.value) }, length };
+        }
         if frame.part == Part::Head {
-            return self.continue_large(read, ended, Assembly::begin(&frame).map(Box::new), now_ms);
+            let large = Assembly::begin(&frame).filter(|_| self.has_all_chunks(&frame));
+            return self.continue_large(read, ended, large.map(Box::new), now_ms);
         }
         self.stats.hits += 1;
         Fetched::Hit { item: Item { record, value: frame.value }, promotes }

@@ -31,7 +31,7 @@ impl Tier {
     pub fn suspend(&mut self, key: &Key<'_>) {
         let id = id_of(key.keyspace.0, key.place.hash);
         let slot = self.shared.index.find(&self.shared.words, id).filter(|slot| self.may_resume(*slot));
-        self.forget(id);
+        self.invalidate(key);
         self.suspended = slot.map(|slot| Suspended { id, slot });
     }
 
@@ -41,6 +41,7 @@ impl Tier {
         if let Some(Suspended { slot, .. }) = self.suspended.take_if(|it| it.id == id)
             && self.may_resume(slot)
             && !self.pending.contains_key(&id)
+            && !self.queue.contains(id)
         {
             self.index(id, slot, None);
         }

@@ -7,7 +7,8 @@
 //! - An item is checked against the index when it is yielded, not when it is read, so it is the key's current value.
 //!   Only a point-in-time walk also yields the values that keys had when it began.
 //! - A walk covers what was buffered or written when it began. It misses items that reclaim moves meanwhile, unless
-//!   it is that of a backup. A scan finds those in a second round, over what was written since it began.
+//!   it is that of a backup. A scan finds those among the `MovedKeys`.
+//! - A walk of current items first waits for the items that were in the queue.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,9 +27,6 @@ use crate::stream::Kind;
 
 /// The size of a read, unless one frame needs more. Longer reads would delay those of clients.
 const PAGE_BYTES: usize = 64 * 1024;
-/// A scan that has not left this tier after so long counts as abandoned.
-const SCAN_MS_MAX: u64 = 60 * 60 * 1000;
-
 /// The result of one step of a walk.
 pub enum Step<'a> {
     /// An item. In a walk of keys, a large value has only its first bytes.
@@ -49,13 +47,6 @@ enum Yields {
     CurrentItems,
     ItemsAtStart,
     Recounted,
-}
-
-/// The scans that are in a tier, and when the first of them began.
-#[derive(Default)]
-pub(super) struct Scans {
-    count: u32,
-    since_ms: u64,
 }
 
 /// The unread part of a region, as file offsets.
@@ -90,6 +81,10 @@ pub struct Walk {
     /// The large item that the last step has yielded.
     large: Option<LargeItem>,
     resume_at: u64,
+    /// The number of the last queued item that has to be written before the walk begins.
+    awaited: Option<u64>,
+    /// It has just skipped a chunk, so another one probably follows.
+    is_in_chunks: bool,
 }
 
 impl Walk {
@@ -104,7 +99,8 @@ impl Walk {
     }
 
     fn new(yields: Yields, spans: VecDeque<Span>) -> Walk {
-        Walk { yields, spans, page: Vec::new(), page_at: 0, read: None, chunked: None, large: None, resume_at: 0 }
+        let (page, read, chunked, large, awaited) = (Vec::new(), None, None, None, None);
+        Walk { yields, spans, page, page_at: 0, read, chunked, large, resume_at: 0, awaited, is_in_chunks: false }
     }
 }
 
@@ -141,14 +137,15 @@ impl Tier {
         let regions = 0..self.geometry.region_count;
         let mut spans: Vec<Span> = regions.filter_map(|region| self.span_of(region)).collect();
         spans.sort_unstable_by_key(|span| span.generation);
-        Walk::new(Yields::CurrentItems, spans.into())
+        let awaited = Some(self.queue.last_number).filter(|_| !self.queue.is_empty());
+        Walk { awaited, ..Walk::new(Yields::CurrentItems, spans.into()) }
     }
 
     /// Like `walk_items`, but also yields items that are overwritten or deleted from now on. A tier has one such walk
     /// at a time, which `end_snapshot` ends.
     pub fn walk_snapshot(&mut self) -> Walk {
         self.retained = Some(Retained { sequence: self.sequence(), frames: HashMap::new(), backup: None });
-        Walk { yields: Yields::ItemsAtStart, ..self.walk_items() }
+        Walk { yields: Yields::ItemsAtStart, awaited: None, ..self.walk_items() }
     }
 
     /// Like `walk_snapshot`, but also yields items that are flushed from now on, and reclaim waits for it.
@@ -189,30 +186,26 @@ impl Tier {
         self.retained = None;
     }
 
-    /// Call before the first `walk_keys` of a scan.
-    pub fn begin_scan(&mut self, now_ms: u64) {
-        if self.scans.count == 0 || now_ms.abs_diff(self.scans.since_ms) > SCAN_MS_MAX {
-            self.scans = Scans { count: 0, since_ms: now_ms };
-            self.census.regions.iter_mut().for_each(|tally| tally.end_before_scans = tally.end);
-        }
-        self.scans.count = self.scans.count.saturating_add(1);
-    }
-
-    /// Call after a scan's second round. Returns true if reclaim may have removed frames before the scan reached them.
-    pub fn end_scan(&mut self) -> bool {
-        self.scans.count = self.scans.count.saturating_sub(1);
+    /// True if reclaim has ever removed frames.
+    pub fn has_reclaimed(&self) -> bool {
         self.has_reclaimed
     }
 
+    /// Begins a walk of keys at the frame that the index has for a key ID.
+    pub fn walk_frame(&self, id: u64) -> Option<Walk> {
+        let slot = self.shared.index.find(&self.shared.words, id)?;
+        let (generation, (at, bytes)) = (self.generation_of(slot)?.1, self.extent_of(slot));
+        Some(Walk::new(Yields::Keys, [Span { generation, at: slot.file_offset(), end: at + bytes as u64 }].into()))
+    }
+
     /// Begins a walk over the keys of one region: the first that may have some of `keyspace` at or after `file_offset`.
-    /// `None` if there is no such region. The second round has only the frames that were written during the scan.
-    pub fn walk_keys(&mut self, keyspace: u16, file_offset: u64, is_second_round: bool) -> Option<Walk> {
+    /// `None` if there is no such region.
+    pub fn walk_keys(&mut self, keyspace: u16, file_offset: u64) -> Option<Walk> {
         let from = file_offset.max(self.geometry.file_offset(0, 0)) / UNIT_BYTES * UNIT_BYTES;
         let first = self.geometry.contains(from).then(|| self.geometry.region_of(from).0)?;
         let (region, span) = (first..self.geometry.region_count).find_map(|region| {
             let tally = &self.census.regions[region as usize];
-            let start = if is_second_round { tally.end_before_scans } else { 0 };
-            let [at, end] = [start, tally.end].map(|offset| self.geometry.file_offset(region, offset).max(from));
+            let [at, end] = [0, tally.end].map(|offset| self.geometry.file_offset(region, offset).max(from));
             let span = if at < end && tally.may_have(keyspace) { self.span_of(region)? } else { return None };
             Some((region, Span { at, ..span }))
         })?;
@@ -254,6 +247,12 @@ impl Tier {
         if self.errors.is_off {
             return Step::Done;
         }
+        if let Some(number) = walk.awaited {
+            if self.queue.has_up_to(number) {
+                return Step::Waiting;
+            }
+            *walk = Walk { awaited: None, ..self.walk_items() };
+        }
         if let Some(chunked) = walk.chunked.take() {
             return self.step_chunked(walk, chunked, now_ms);
         }
@@ -279,12 +278,12 @@ impl Tier {
             walk.spans[0].at = (span.at + 1).next_multiple_of(BLOCK_BYTES as u64);
             return Step::Skipped((walk.spans[0].at - span.at) as usize);
         };
-        walk.spans[0].at += frame.bytes as u64;
+        (walk.spans[0].at, walk.is_in_chunks) = (span.at + frame.bytes as u64, frame.part != Part::Whole);
         let epoch = |record: &Record<'_>| frame.epoch.wrapping_add(self.ignored_flushes(yields, record.keyspace().0));
         let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(epoch(record), *record, now_ms));
         let is_yielded = self.is_yielded(yields, frame.id, (span.at, span.generation));
         let record = record.filter(|_| frame.part != Part::Head || !is_yielded || self.has_all_chunks(&frame));
-        if yields == Yields::Recounted && is_yielded {
+        if yields == Yields::Recounted && is_yielded && frame.part != Part::Chunk {
             self.recount_frame(&frame, span.at, record);
         }
         let Some(record) = record.filter(|_| frame.part != Part::Chunk) else { return Step::Skipped(frame.bytes) };
@@ -317,13 +316,24 @@ impl Tier {
             }
         }
         let rest = span.at.checked_sub(walk.page_at).and_then(|at| walk.page.get(at as usize..)).unwrap_or_default();
+        // A chunk is read only for its head. The index vouches for its header.
+        if let Some((id, bytes)) = frame::chunk_at(rest, self.tag_bytes)
+            && self.is_yielded(Yields::Keys, id, (span.at, span.generation))
+        {
+            if walk.yields == Yields::Recounted {
+                self.recount_chunk(id, span.at);
+            }
+            (walk.spans[0].at, walk.is_in_chunks) = (span.at + bytes as u64, true);
+            return Err(Step::Skipped(bytes.min(BLOCK_BYTES)));
+        }
         let needed_bytes = frame::needed_bytes(rest, self.tag_bytes).unwrap_or(0);
         let is_possible = span.at + needed_bytes as u64 <= span.end;
         if !rest.is_empty() && (needed_bytes <= rest.len() || !is_possible) {
             return Ok(());
         }
         let at = span.at / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-        let bytes = whole_blocks((span.at - at) as usize + needed_bytes).max(PAGE_BYTES).min((span.end - at) as usize);
+        let page_bytes = if walk.is_in_chunks { 2 * BLOCK_BYTES } else { PAGE_BYTES };
+        let bytes = whole_blocks((span.at - at) as usize + needed_bytes).max(page_bytes).min((span.end - at) as usize);
         let is_unwritten = |from: u64, length: usize| from < at + bytes as u64 && at < from + length as u64;
         if !self.writing.values().any(|piece| is_unwritten(piece.at, piece.filled)) {
             (walk.read, walk.page, walk.page_at) = (Some(self.read_page((at, bytes))), Vec::new(), at);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use item::Record;
 
-use super::{DiskOp, Offer, Pending, PieceWrite, RESERVED_REGIONS, SHORT_LIFE_MS, Tier, id_of};
+use super::large::{self, CHUNK_BYTES};
+use super::{DiskOp, Offer, Pending, PieceWrite, QUEUED_BYTES_MIN, RESERVED_REGIONS, SHORT_LIFE_MS, Tier, id_of};
 use crate::admission::Rejection;
 use crate::frame::{self, FRAME_BYTES_MAX, Part, Payload};
 use crate::geometry::whole_blocks;
@@ -29,9 +30,14 @@ impl Tier {
         result.map_err(|it| if is_final(it) { self.reject(it) } else { it })
     }
 
+    /// True if a large item has to be offered again later. Asking first saves serializing a collection.
+    pub fn is_behind_for(&self, keyspace: u16, hash: u64) -> bool {
+        let id = id_of(keyspace, hash);
+        !self.queue.contains(id) && !self.holds(id) && self.check_queue(0, true).is_err()
+    }
     /// True if the queued writes have reached half of the limit at which items are rejected.
     pub fn is_backlogged(&self) -> bool {
-        !self.errors.is_off && self.writing.len().max(self.large_pieces()) >= self.pieces_max.div_ceil(2)
+        !self.errors.is_off && self.writing.len().max(self.queue.piece_count()) >= self.pieces_max.div_ceil(2)
     }
 
     /// Counts a rejected item in the statistics. Public so that the caller can count items that it rejects itself.
@@ -53,17 +59,34 @@ impl Tier {
         let (id, expires_at_ms) = (id_of(keyspace, offer.hash), offer.record.expires_at_ms());
         let is_short = expires_at_ms.is_some_and(|at_ms| at_ms < now_ms + SHORT_LIFE_MS);
         let kind = if is_short { Kind::ShortLived } else { Kind::Normal };
-        if bytes > FRAME_BYTES_MAX {
-            return self.take_large(id, kind, offer, now_ms);
+        let is_chunked = bytes > FRAME_BYTES_MAX;
+        let chunk_frame_bytes = frame::bytes_for(offer.record.bytes().len() + CHUNK_BYTES, self.tag_bytes);
+        if is_chunked
+            && (offer.value.map_or(0, <[u8]>::len) > self.limits.value_bytes || chunk_frame_bytes > FRAME_BYTES_MAX)
+        {
+            return Err(Rejection::Size);
         }
-        if self.holds(id) {
+        if self.queue.contains(id) || self.holds(id) && (!is_chunked || self.holds(large::marker_id(id))) {
             return Err(Rejection::Held);
         }
-        if self.writing.len() >= self.pieces_max {
-            return Err(Rejection::Busy);
+        let may_wait = bytes >= QUEUED_BYTES_MIN && !offer.may_retry;
+        let must_wait = is_chunked || self.writing.len() >= self.pieces_max;
+        match must_wait {
+            true if is_chunked || may_wait => self.check_queue(bytes, offer.may_retry)?,
+            true => return Err(Rejection::Busy),
+            false => {}
         }
         self.admission.admit(id, bytes, offer.uses, expires_at_ms, now_ms)?;
-        self.buffer_item(kind, (id, Part::Whole), offer.record, offer.value, None).ok_or(Rejection::NoRegion)?;
+        if is_chunked {
+            // Its head may have outlived a chunk.
+            self.forget(id);
+        }
+        if must_wait || self.buffer_item(kind, (id, Part::Whole), offer.record, offer.value, None).is_none() {
+            if !must_wait && (!may_wait || self.check_queue(bytes, false).is_err()) {
+                return Err(Rejection::NoRegion);
+            }
+            self.enqueue(id, kind, offer);
+        }
         self.stats.admitted += 1;
         self.stats.admitted_bytes += bytes as u64;
         Ok(())
@@ -96,7 +119,7 @@ impl Tier {
             let (region, _) = self.geometry.region_of(slot.file_offset());
             self.pins[region as usize] += 1;
         }
-        let is_moved_head = part == Part::Head && carried.is_some();
+
         let is_counted = (carried.is_none() || self.count_as(id, None).is_some()) && part != Part::Chunk;
         let counted = is_counted.then_some(keyspace);
         self.note_frame(file_offset, bytes, record, part);
@@ -104,7 +127,7 @@ impl Tier {
             self.hold_dictionary(record);
         }
         self.add_count(file_offset, counted, 1);
-        let pending = Pending { file_offset, write, keyspace, key_slot, carried, is_moved_head, counted };
+        let pending = Pending { file_offset, write, keyspace, key_slot, carried, part, counted };
         let before = self.pending.insert(id, pending);
         debug_assert!(before.is_none(), "an item has at most one pending write");
         Some(())
@@ -137,6 +160,7 @@ impl Tier {
         let Some(piece) = self.streams[kind as usize].take() else { return };
         self.pins[piece.region as usize] += 1;
         self.stats.written_bytes += whole_blocks(piece.filled) as u64;
+        self.admission.spend_anyway((whole_blocks(piece.filled) - piece.filled) as u64);
         let piece = Arc::new(piece);
         self.writing.insert(piece.id, Arc::clone(&piece));
         let sealed = self.cipher.as_ref().map(|cipher| Arc::new(piece.sealed(cipher, self.shared.era)));
@@ -153,6 +177,7 @@ impl Tier {
     pub fn write_done(&mut self, write: WriteId, is_whole: bool) {
         let Some(piece) = self.writing.remove(&write) else { return };
         self.pins[piece.region as usize] -= 1;
+        self.queue.note_progress();
         if is_whole {
             self.errors.failed_writes = 0;
         } else {
@@ -168,7 +193,7 @@ impl Tier {
                 continue;
             }
             self.pending.remove(id);
-            let slot = Slot::new(*id, *file_offset, *bytes, piece.generation);
+            let slot = Slot::new(*id, *file_offset, *bytes, piece.generation).for_chunk(pending.part == Part::Chunk);
             self.add_count(*file_offset, pending.counted, -1);
             match pending.carried {
                 None => self.index(*id, slot, pending.counted),

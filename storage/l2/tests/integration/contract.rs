@@ -2,8 +2,9 @@
 //!
 //! Gaps in the numbering are cases that the tier's owner handles: full memory, multi-key commands, locks and clocks.
 
-use crate::rig::{self, End, Given, Name, Rig, slot_of, small};
 use l2::{DiskOp, Geometry, LookUp, Rejection, TierOptions};
+
+use crate::rig::{self, End, Given, Name, Rig, slot_of, small};
 
 const OLD: &[u8] = b"the old value";
 const NEW: &[u8] = b"the new value";
@@ -27,7 +28,7 @@ fn churn(rig: &mut Rig, laps: usize, mut each: impl FnMut(&mut Rig)) {
     for number in 0..others {
         let value = vec![number as u8; 30_000];
         let _ = rig.offer(&name(1000 + number), &value, None, 1);
-        rig.tier.advance();
+        rig.tier.advance(rig.now_ms);
         rig.accept();
         each(rig);
     }
@@ -161,7 +162,7 @@ fn r6_a_buffered_item_is_found_in_memory() {
     let long = vec![7; 100_000];
     rig.offer(&name, &long, None, 1).unwrap();
     for _ in 0..2 {
-        let LookUp::Found(item) = rig.tier.look_up(&name.key(), rig.now_ms) else { panic!("it is in memory") };
+        let LookUp::Found(item) = rig.tier.look_up(&name.key(), true, rig.now_ms) else { panic!("it is in memory") };
         assert_eq!(rig::value_of(&item), long);
         rig.tier.flush_buffers();
         rig.accept();

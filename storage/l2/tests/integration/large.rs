@@ -10,7 +10,7 @@ pub const BYTES: usize = 600_000;
 pub fn roomy(is_encrypted: bool) -> Rig {
     let options = TierOptions { geometry: Geometry { region_count: 40, ..small().geometry }, buckets: 1024, ..small() };
     let mut rig = if is_encrypted { Rig::encrypted(options) } else { Rig::new(options) };
-    rig.tier.set_value_bytes_max(2 * BYTES);
+    rig.tier.set_limits(crate::rig::limits(2 * BYTES));
     rig
 }
 
@@ -29,8 +29,8 @@ fn a_large_value_is_found_at_every_stage_and_after_a_kill() {
     for is_encrypted in [false, true] {
         let (mut rig, name) = with_value(is_encrypted);
         while !rig.tier.is_at_rest() {
-            assert!(matches!(rig.tier.look_up(&name.key(), rig.now_ms), LookUp::Found(_)));
-            rig.tier.advance();
+            assert!(matches!(rig.tier.look_up(&name.key(), true, rig.now_ms), LookUp::Found(_)));
+            rig.tier.advance(rig.now_ms);
             rig.write_all();
         }
         assert_eq!(rig.offer(&name, &value(1, BYTES), None, 1), Err(Rejection::Held));
@@ -42,13 +42,15 @@ fn a_large_value_is_found_at_every_stage_and_after_a_kill() {
 /// Looks up five values, of which two fit into the budget, and completes the reads of their heads.
 fn with_waiting_reads() -> (Rig, [l2::ReadId; 5]) {
     let (mut rig, names) = (roomy(false), ["a", "b", "c", "d", "e"].map(|key| Name::new(0, key)));
-    rig.budget.bytes_max = 2 * BYTES;
+    rig.room.bytes_max = 2 * BYTES;
     for name in &names {
         rig.offer(name, &value(1, BYTES), None, 1).unwrap();
         rig.settle();
     }
     let reads = names.map(|name| {
-        let LookUp::Reading(read) = rig.tier.look_up(&name.key(), rig.now_ms) else { panic!("it is on the disk") };
+        let LookUp::Reading(read) = rig.tier.look_up(&name.key(), true, rig.now_ms) else {
+            panic!("it is on the disk")
+        };
         read
     });
     rig.accept();
@@ -62,7 +64,7 @@ fn reads_beyond_the_budget_wait_even_if_they_are_urgent() {
     let (mut rig, reads) = with_waiting_reads();
     let urgent = rig.tier.awaited(reads[4]);
     while rig.tier.awaited(reads[4]).is_some() {
-        rig.budget.admit(std::slice::from_mut(&mut rig.tier));
+        rig.admit();
         rig.under_way.extend(std::iter::from_fn(|| rig.tier.next_urgent_read(|key| Some(key) == urgent)));
         assert!((1..=2).contains(&rig.under_way.len()), "{:?}", rig.under_way);
         let whole = Given::Value { value: value(1, BYTES), promotes: true };
@@ -76,8 +78,10 @@ fn reads_beyond_the_budget_wait_even_if_they_are_urgent() {
 fn tiers_share_one_budget_and_take_turns() {
     let (rigs, reads): (Vec<_>, Vec<_>) = (0..3).map(|_| with_waiting_reads()).unzip();
     let (mut tiers, mut budget) = (Vec::from_iter(rigs.into_iter().map(|rig| rig.tier)), l2::ReadBudget::default());
+    let shared = l2::Budget::default();
+    tiers.iter_mut().for_each(|tier| tier.share_budget(&shared));
     for (number, shard) in (0..5).flat_map(|number| [0, 1, 2].map(|shard| (number, shard))) {
-        budget.admit(&mut tiers);
+        budget.admit(&mut tiers, false);
         assert!(tiers[shard].is_reading_large(reads[shard][number]));
         assert_eq!(tiers.iter_mut().flat_map(|tier| std::iter::from_fn(|| tier.next_op())).count(), 1);
         tiers[shard].withdraw(reads[shard][number]);
@@ -110,7 +114,7 @@ fn an_invalidation_at_any_stage_of_the_write_is_final() {
     ];
     for (invalidate, steps) in invalidations.into_iter().flat_map(|it| (0..12).map(move |steps| (it, steps))) {
         let (mut rig, name) = with_value(false);
-        (0..steps).for_each(|step| if step % 2 == 0 { rig.tier.advance() } else { rig.write_all() });
+        (0..steps).for_each(|step| if step % 2 == 0 { rig.tier.advance(rig.now_ms) } else { rig.write_all() });
         invalidate(&mut rig, &name);
         assert!(rig.get(&name).is_none(), "after {steps} steps");
         rig.settle();
@@ -154,4 +158,63 @@ fn rewritten_values_are_never_mixed_while_regions_are_reused() {
         }
     }
     assert!(hits > 50, "{hits} hits");
+}
+
+#[test]
+fn a_description_takes_one_read_and_a_restart_counts_keys_at_once() {
+    let (mut rig, name) = with_value(false);
+    rig.settle();
+    rig.kill();
+    assert_eq!(rig.tier.key_count(0), 1);
+    let LookUp::Reading(read) = rig.tier.look_up(&name.key(), false, rig.now_ms) else { panic!("it is on the disk") };
+    rig.accept();
+    assert_eq!(rig.end_read(read, End::Whole), Given::Length(BYTES));
+    assert!(rig.tier.is_at_rest());
+}
+
+/// Offers values of both kinds to a tier whose disk has not begun to write.
+fn with_burst() -> (Rig, Vec<(Name, Vec<u8>)>) {
+    let (mut rig, sizes) = (roomy(false), [100_000; 24].into_iter().chain([BYTES; 4]));
+    let items = Vec::from_iter(sizes.enumerate().map(|(at, bytes)| (Name::new(0, &at.to_string()), value(at, bytes))));
+    items.iter().for_each(|(name, value)| rig.offer(name, value, None, 1).unwrap());
+    (rig, items)
+}
+
+#[test]
+fn a_burst_waits_for_the_disk_and_a_walk_for_the_burst() {
+    let (mut rig, items) = with_burst();
+    assert_eq!((rig.tier.key_count(0), rig.tier.budget().unwritten_bytes() > 4 * BYTES), (28, true));
+    let (mut walk, mut count) = (rig.tier.walk_items(), 0);
+    loop {
+        match rig.tier.step(&mut walk, rig.now_ms) {
+            l2::Step::Item(_) => count += 1,
+            l2::Step::Done => break,
+            _ => _ = rig.settle(),
+        }
+    }
+    assert!(items.into_iter().all(|(name, value)| rig.get(&name) == Some(value)));
+    assert_eq!((count, rig.tier.key_count(0), rig.tier.budget().unwritten_bytes()), (28, 28, 0));
+}
+
+#[test]
+fn a_stuck_disk_releases_the_queue_but_a_busy_core_does_not() {
+    let (mut rig, _) = with_burst();
+    [0, 60_000].into_iter().for_each(|ms| rig.tier.advance(rig.now_ms + ms));
+    assert!(rig.tier.take_released().is_none());
+    (0..30).for_each(|step| rig.tier.advance(rig.now_ms + 60_000 + step * 100));
+    let released = std::iter::from_fn(|| rig.tier.take_released()).count() as u64;
+    assert!(released > 4 && rig.tier.stats().refused[Rejection::Busy as usize] == released);
+    assert_eq!(rig.tier.budget().unwritten_bytes(), 0);
+    assert_eq!(rig.offer(&Name::new(0, "k"), &value(1, BYTES), None, 1), Err(Rejection::Busy));
+}
+
+#[test]
+fn reads_wait_for_replies_that_are_being_sent() {
+    let (mut rig, name) = with_value(false);
+    rig.settle();
+    rig.room = l2::ReadRoom { bytes_max: 2 * BYTES, sending_bytes: BYTES + 1, ..l2::ReadRoom::default() };
+    let read = rig.begin(&name);
+    assert!(rig.settle().is_empty() && rig.tier.has_waiting_reads());
+    rig.room.sending_bytes = BYTES;
+    assert_eq!(rig.settle(), [(read, Given::Value { value: value(1, BYTES), promotes: true })]);
 }

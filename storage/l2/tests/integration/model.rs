@@ -3,10 +3,11 @@
 
 use std::collections::HashMap;
 
+use rand::{RngExt, SeedableRng};
+
 use crate::rig::{self, End, Given, Name, Rig, small};
 use l2::{DiskOp, Geometry, LookUp, PieceWrite, ReadId, Stats};
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
 /// The default number of simulation runs; PINION_SEEDS overrides it.
 const SEEDS: u64 = 300;
@@ -102,7 +103,7 @@ impl World {
             *uses += 1;
             return;
         }
-        let found = match self.rig.tier.look_up(&self.names[key].key(), self.rig.now_ms) {
+        let found = match self.rig.tier.look_up(&self.names[key].key(), true, self.rig.now_ms) {
             LookUp::Absent => return,
             LookUp::Found(item) => rig::value_of(&item),
             LookUp::Reading(read) => return self.waiting.entry(read).or_default().push((key, since)),
@@ -220,7 +221,7 @@ impl World {
         if self.memory.len() > KEYS / 4 {
             self.evict();
         }
-        self.rig.tier.advance();
+        self.rig.tier.advance(rig.now_ms);
     }
 
     /// Completes all remaining operations.

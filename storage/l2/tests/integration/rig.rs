@@ -61,6 +61,7 @@ pub enum End {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Given {
     Value { value: Vec<u8>, promotes: bool },
+    Length(usize),
     Miss,
     Reclaim,
 }
@@ -68,6 +69,7 @@ pub enum Given {
 pub struct Rig {
     pub tier: Tier,
     pub budget: l2::ReadBudget,
+    pub room: l2::ReadRoom,
     pub options: TierOptions,
     pub disk: Vec<u8>,
     pub under_way: Vec<DiskOp>,
@@ -90,6 +92,10 @@ pub fn small() -> TierOptions {
     }
 }
 
+pub fn limits(value_bytes: usize) -> l2::SizeLimits {
+    l2::SizeLimits { value_bytes, collection_bytes: value_bytes, unwritten_bytes: 4 * value_bytes, moved_bytes: 1000 }
+}
+
 /// Opens a tier as a starting process does.
 fn begin(options: &TierOptions, words: Words) -> Tier {
     let mut tier = Tier::open(options, words);
@@ -104,7 +110,8 @@ impl Rig {
         let words = Words::in_memory(l2::words_for(&options));
         let disk = vec![0; options.geometry.file_bytes() as usize];
         let tier = begin(&options, words);
-        Rig { tier, budget: l2::ReadBudget::default(), options, disk, under_way: Vec::new(), now_ms: 1000 }
+        let (budget, room) = Default::default();
+        Rig { tier, budget, room, options, disk, under_way: Vec::new(), now_ms: 1000 }
     }
 
     /// A rig with an encrypted disk.
@@ -159,13 +166,22 @@ impl Rig {
     pub fn offer(&mut self, name: &Name, value: &[u8], expires_at_ms: Option<u64>, uses: u8) -> Result<(), Rejection> {
         let (bytes, is_long) = record_of(name, value, expires_at_ms);
         let record = Record::parse(&bytes).expect("it was just made");
-        let offer = Offer { record, hash: name.hash, value: is_long.then_some(value), uses, may_retry: false };
+        let offer =
+            Offer { record, hash: name.hash, value: is_long.then_some(value), shared: None, uses, may_retry: false };
         self.tier.offer(&offer, self.now_ms)
+    }
+
+    /// Starts the reads of large values that fit.
+    pub fn admit(&mut self) {
+        for _ in 0..2 {
+            self.budget.review(0, self.room, self.now_ms);
+            self.budget.admit(std::slice::from_mut(&mut self.tier), false);
+        }
     }
 
     /// Accepts the tier's queued operations, and checks that no read overlaps a pending write.
     pub fn accept(&mut self) {
-        self.budget.admit(std::slice::from_mut(&mut self.tier));
+        self.admit();
         self.under_way.extend(std::iter::from_fn(|| self.tier.next_op()));
         for op in &self.under_way {
             let DiskOp::Read { at, bytes, .. } = op else { continue };
@@ -192,6 +208,7 @@ impl Rig {
                     Fetched::Hit { item, promotes } => Given::Value { value: value_of(&item), promotes },
                     Fetched::Miss => Given::Miss,
                     Fetched::Large(large) => Given::Value { value: value_of(&large.item()), promotes: true },
+                    Fetched::Described { length, .. } => Given::Length(length),
                     Fetched::Continued => return None,
                     Fetched::Background => Given::Reclaim,
                 };
@@ -232,7 +249,7 @@ impl Rig {
         let mut given = Vec::new();
         loop {
             // One round finishes reclaiming a region, and the next may start another.
-            (0..2).for_each(|_| self.tier.advance());
+            (0..2).for_each(|_| self.tier.advance(self.now_ms));
             self.accept();
             if self.under_way.is_empty() {
                 return given;
@@ -243,7 +260,7 @@ impl Rig {
 
     /// Looks up a key and waits for the result.
     pub fn get(&mut self, name: &Name) -> Option<Vec<u8>> {
-        let read = match self.tier.look_up(&name.key(), self.now_ms) {
+        let read = match self.tier.look_up(&name.key(), true, self.now_ms) {
             LookUp::Absent => return None,
             LookUp::Found(item) => return Some(value_of(&item)),
             LookUp::Reading(read) => read,
@@ -251,13 +268,15 @@ impl Rig {
         let ended = self.settle().into_iter().find(|(id, _)| *id == read);
         match ended.expect("it was asked for").1 {
             Given::Value { value, .. } => Some(value),
-            Given::Miss | Given::Reclaim => None,
+            Given::Length(_) | Given::Miss | Given::Reclaim => None,
         }
     }
 
     /// Starts a read for the test to complete.
     pub fn begin(&mut self, name: &Name) -> ReadId {
-        let LookUp::Reading(read) = self.tier.look_up(&name.key(), self.now_ms) else { panic!("it is on the disk") };
+        let LookUp::Reading(read) = self.tier.look_up(&name.key(), true, self.now_ms) else {
+            panic!("it is on the disk")
+        };
         self.accept();
         read
     }

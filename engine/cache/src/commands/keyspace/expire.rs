@@ -96,7 +96,7 @@ pub(crate) const TTL: Spec = Spec {
     name: "ttl",
     arity: 2,
     syntax: "key",
-    flags: flag::READONLY | flag::FAST | flag::COPY_READABLE,
+    flags: flag::READONLY | flag::FAST | flag::COPY_READABLE | flag::DESCRIBES,
     keys: Keys::one(ACCESS_READ),
     tips: &["nondeterministic_output"],
     summary: "Returns the remaining TTL in seconds: -1 if there is none, -2 if the key is missing.",

@@ -157,7 +157,7 @@ pub(crate) const STRLEN: Spec = Spec {
     name: "strlen",
     arity: 2,
     syntax: "key",
-    flags: flag::READONLY | flag::FAST | flag::COPY_READABLE,
+    flags: flag::READONLY | flag::FAST | flag::COPY_READABLE | flag::DESCRIBES,
     categories: category::STRING,
     keys: Keys::one(ACCESS_METADATA),
     group: "string",
@@ -168,7 +168,7 @@ pub(crate) const STRLEN: Spec = Spec {
 
 pub(crate) fn strlen(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let length = dataset.read(&call.key()).string_bytes()?.len();
-    reply.integer(length as i64);
+    reply.integer(dataset.shards.described_length().filter(|_| length > 0).unwrap_or(length) as i64);
     Ok(())
 }
 

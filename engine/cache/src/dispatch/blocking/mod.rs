@@ -273,19 +273,26 @@ pub(super) fn resume(
         if !cache.shards.held_cores().contains_all(cores) {
             return JobState::Borrows { cores, is_quiet: false };
         }
+        let mut fetched = fetch::Fetch::Ready;
         let wait_of = |request: Request<'_>| {
             let prepared = cache.prepare(client, request);
             let cx = Context::new(client, &prepared, request);
             admission::slot_wait(cache, cx).or_else(|| {
-                let is_pending = fetch::poll(cache, cx, fetching_since_us) == fetch::Fetch::Pending;
-                is_pending.then(|| fetch::wait(cache, *fetching_since_us))
+                fetched = fetch::poll(cache, cx, fetching_since_us);
+                (fetched == fetch::Fetch::Pending).then(|| fetch::wait(cache, *fetching_since_us))
             })
         };
         if let Some(wait) = blocked.request.with(wait_of) {
             return JobState::Waits(wait);
         }
         *fetching_since_us = None;
+        let is_refused = fetched == fetch::Fetch::TimedOut && blocked.claim();
         serve_recalled(cache, blocked);
+        if is_refused {
+            remove(cache, client, true);
+            cache.reply_error(&fetch::TIMED_OUT, reply);
+            return JobState::Done;
+        }
         schedule_recheck(cache, blocked);
     }
     if let Some(piece) = blocked.reply.get() {

@@ -171,10 +171,11 @@ impl Job {
             // The SSD works, so keys are evicted as fast as they arrive. Once started, a script or transaction has the
             // shards to itself, and needs the keys of only one command at a time.
             Fetch::TimedOut
-                if !prepared.needs_quiet(cache.clients.get(client))
+                if fetch::is_atomic(prepared)
+                    && !prepared.needs_quiet(cache.clients.get(client))
                     && self.ssd_hits.is_some_and(|before| fetch::hit_count(cache, *cores) > before) => {}
             Fetch::TimedOut => {
-                fetch::refuse(cache, client, prepared, reply);
+                fetch::refuse(cache, cx, reply);
                 return JobState::Done;
             }
         }

@@ -360,7 +360,7 @@ fn confirm_write(
 }
 
 /// Writes an error in the request's protocol. A memcached multi-get cannot contain errors, so there it is a miss.
-fn reply_error(
+pub(in crate::dispatch) fn reply_error(
     cache: &mut Cache,
     prepared: &Prepared,
     request: Request<'_>,

@@ -15,6 +15,8 @@ pub struct BufferUsage {
     pub(in crate::reactor) message_bytes: usize,
     pub(in crate::reactor) promised_bytes: usize,
     pub(in crate::reactor) referenced_bytes: usize,
+    /// The part of those whose connections do not wait for an earlier reply.
+    pub(in crate::reactor) sendable_bytes: usize,
     pub(in crate::reactor) waiting_bytes: usize,
     /// The part of `charged_bytes` that belongs to unauthenticated clients.
     pub(in crate::reactor) unauthenticated_bytes: usize,
@@ -105,7 +107,11 @@ impl BufferUsage {
         self.charged_bytes += connection.charged_bytes;
         self.unread_bytes += connection.unread_bytes;
         self.message_bytes += connection.message_bytes;
-        self.referenced_bytes += connection.referenced_bytes;
+        if connection.referenced_bytes > 0 {
+            self.referenced_bytes += connection.referenced_bytes;
+            connection.is_sendable = connection.transport.is_sending() || connection.replies.is_ready();
+            self.sendable_bytes += if connection.is_sendable { connection.referenced_bytes } else { 0 };
+        }
         self.promised_bytes += connection.promised_bytes;
         if connection.is_unauthenticated {
             self.unauthenticated_bytes += connection.charged_bytes;
@@ -128,7 +134,10 @@ impl BufferUsage {
         self.charged_bytes -= std::mem::take(&mut connection.charged_bytes);
         self.unread_bytes -= std::mem::take(&mut connection.unread_bytes);
         self.message_bytes -= std::mem::take(&mut connection.message_bytes);
-        self.referenced_bytes -= std::mem::take(&mut connection.referenced_bytes);
+        if connection.referenced_bytes > 0 {
+            self.sendable_bytes -= if connection.is_sendable { connection.referenced_bytes } else { 0 };
+            self.referenced_bytes -= std::mem::take(&mut connection.referenced_bytes);
+        }
         self.waiting_bytes -= std::mem::take(&mut connection.waiting_bytes);
         self.promised_bytes -= std::mem::take(&mut connection.promised_bytes);
     }

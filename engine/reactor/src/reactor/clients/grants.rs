@@ -31,9 +31,8 @@ const EVICTED_FIRST_BYTES: usize = 256 * 1024;
 /// The longest wait for that eviction, in microseconds. Under `noeviction` it never comes.
 const EVICTION_US_MAX: u64 = 100_000;
 const EVICTION_POLL_US: u64 = 1_000;
-/// Meanwhile the process may exceed its limit by the limit divided by this.
-const EXCESS_DIVISOR: u64 = 64;
-
+/// The longest wait for evicted values to reach the SSD, in microseconds. The tier drops them after that time.
+const UNWRITTEN_US_MAX: u64 = 10_000_000;
 /// A core's connections that wait for memory. Entries may be outdated.
 #[derive(Debug, Default)]
 pub struct Grants {
@@ -186,13 +185,33 @@ fn try_grant(core: &mut Core, index: u32) -> bool {
 fn set_grant(core: &mut Core, index: u32, grant: Grant) {
     let Some(connection) = core.connections.at(index) else { return };
     connection.grant = grant;
+    if grant == Grant::Unneeded {
+        (connection.cleared_bytes, connection.clearing_since_us) = (0, None);
+    }
     core.buffers.recharge(connection);
 }
 
+/// True while memory has no room for the value that a connection is about to receive.
 fn waits_for_eviction(core: &mut Core, index: u32) -> bool {
+    let (now_us, is_writing) = (core.now.mono_us, core.cache.unwritten_bytes() > 0);
     let Some(connection) = core.connections.at(index) else { return false };
-    let usable_bytes = core.cache.usable_bytes();
-    connection.assembler.promised() >= EVICTED_FIRST_BYTES
-        && core.now.mono_us - connection.granted_us < EVICTION_US_MAX
-        && core.cache.shards.memory().process_bytes() > usable_bytes + usable_bytes / EXCESS_DIVISOR
+    let promised = connection.assembler.promised();
+    let bytes_min = if is_writing { l2::QUEUED_BYTES_MIN } else { EVICTED_FIRST_BYTES };
+    if promised > connection.cleared_bytes
+        && promised + connection.assembler.held_bytes() >= bytes_min
+        && core.cache.is_short_of_memory()
+    {
+        let waited_us = now_us - *connection.clearing_since_us.get_or_insert(now_us);
+        // The client has not stalled, and eviction may pause between two writes.
+        if is_writing {
+            connection.granted_us = now_us;
+        }
+        if waited_us < UNWRITTEN_US_MAX
+            && (waited_us < EVICTION_US_MAX || now_us - connection.granted_us < EVICTION_US_MAX)
+        {
+            return true;
+        }
+    }
+    (connection.cleared_bytes, connection.clearing_since_us) = (promised, None);
+    false
 }

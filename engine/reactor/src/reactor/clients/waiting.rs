@@ -55,7 +55,7 @@ pub fn wait_of(connection: &mut Connection, has_lost_lease: bool) -> Option<Wait
         Some(wait) => return Some(wait),
         None if connection.transport.is_held() && has_lost_lease => WaitReason::Slot,
         None if connection.transport.is_held() => WaitReason::File,
-        None if connection.grant == Grant::Waiting => WaitReason::Requests,
+        None if connection.grant == Grant::Waiting || connection.clearing_since_us.is_some() => WaitReason::Requests,
         None if connection.listed.contains(WaitReason::Replies) && connection.replies.is_ready() => WaitReason::Replies,
         None if connection.paused && connection.transport.is_sending() => WaitReason::Reader,
         None if connection.replies.pending_count() > 0 => connection.in_flight.reason.unwrap_or(WaitReason::Core),

@@ -60,6 +60,8 @@ pub struct MemoryLoad {
     pub charged_bytes: u64,
     /// The large values that its unsent replies refer to.
     pub referenced_bytes: u64,
+    /// The part of those whose clients have something to read.
+    pub sendable_bytes: u64,
     /// The largest of its removed values.
     pub largest_removed_bytes: u64,
     /// What the requests that wait for a grant have received; at least 1 if any waits.
@@ -75,13 +77,14 @@ pub struct MemoryLoad {
 }
 
 impl MemoryLoad {
-    const LEN: usize = Account::ALL.len() + 8;
+    const LEN: usize = Account::ALL.len() + 9;
 
     fn figures(&mut self) -> impl Iterator<Item = &mut u64> {
         let MemoryLoad {
             accounts,
             charged_bytes,
             referenced_bytes,
+            sendable_bytes,
             largest_removed_bytes,
             waiting_bytes,
             overdrawn_bytes,
@@ -92,6 +95,7 @@ impl MemoryLoad {
         accounts.0.iter_mut().chain([
             charged_bytes,
             referenced_bytes,
+            sendable_bytes,
             largest_removed_bytes,
             waiting_bytes,
             overdrawn_bytes,

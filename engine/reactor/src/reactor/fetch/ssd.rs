@@ -16,13 +16,13 @@ pub fn submit<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
         // Shards are about to move, so only the reads that other cores are waiting for may start.
         Cache::next_urgent_disk_op
     } else {
-        core.cache.shards.observers.advance_tiers();
+        core.cache.shards.advance_tiers();
         |cache: &mut Cache| cache.shards.next_disk_op()
     };
     while let Some((shard, op)) = next(&mut core.cache) {
         core.disk.enqueue(shard, op, now_us);
     }
-    while let Some((shard, read)) = core.disk.shed_read(now_us) {
+    while let Some((shard, read)) = core.disk.shed_read(now_us).or_else(|| core.cache.take_blocked_ssd_read()) {
         if let Some(arrival) = core.cache.give_up_disk_read(shard, read, false) {
             resume::after_read(core, arrival);
         }

@@ -24,7 +24,7 @@ use cache::{INDEX_BYTES_PER_ITEM, PINION_VERSION, Report};
 use reactor::Clock;
 use settings::Requirement;
 use status::advice::Advice;
-use status::{Certificate, Clients, Doctor, Memory, Persistence, Security, Server, Ssd, Stall, Status};
+use status::{Certificate, Clients, Doctor, Memory, Persistence, Security, Server, Stall, Status};
 use tokio::time;
 
 use self::commands::Commands;
@@ -170,7 +170,7 @@ impl Sampler {
             };
             Certificate { role: role.to_owned(), expires_in_s, lifetime_s }
         };
-        let (read_us, is_overloaded) = (info.disk.read_us, info.disk.overloaded_cores > 0);
+
         Some(Status {
             server: Server {
                 version: PINION_VERSION.to_owned(),
@@ -188,7 +188,7 @@ impl Sampler {
             memory,
             clients: Clients { connected: report.clients, blocked: report.blocked_clients, limit: info.clients_max },
             cores,
-            ssd: report.tiers.map(|tiers| Ssd { shards_off: tiers.stats.off, read_us, is_overloaded }),
+            ssd: self.rates.ssd(&report, now.mono_us),
             certificates: info.certificates.iter().map(certificate).collect(),
             late: self.rates.late_ticks(&info.tick, now.mono_us),
             errors: self.rates.errors(samples.failed_logins, now.mono_us),

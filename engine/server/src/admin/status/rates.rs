@@ -6,7 +6,8 @@
 use std::collections::VecDeque;
 
 use cache::{Cause, DURATION_BUCKETS, DurationBuckets, Report, TickCounters};
-use status::{Core, Errors, LateCause, LateCommand, LateTicks, Point};
+use l2::Rejection;
+use status::{Core, Errors, LateCause, LateCommand, LateTicks, Point, Ssd};
 
 /// The bucket of `DurationBuckets` with which `Point::latency` begins: up to 128 ns.
 const BUCKET_FIRST: usize = 7;
@@ -114,6 +115,8 @@ impl Totals {
 pub(super) struct Rates {
     cores: Vec<Totals>,
     errors: Window<4>,
+    /// In the order of the counts of `Ssd`.
+    ssd: Window<5>,
     /// The time of each cause of late ticks, and their number.
     late: Window<{ Cause::ALL.len() + 1 }>,
     /// The sum of `Totals::failures`, without resets. A reset can fall between the reports of two cores.
@@ -205,6 +208,18 @@ impl Rates {
         let ([out_of_memory, no_replicas, ..], [.., failed_logins, denied]) =
             (self.errors.sum(SHORT_US, now_us), self.errors.sum(LONG_US, now_us));
         Errors { out_of_memory, no_replicas, failed_logins, denied }
+    }
+
+    /// The state of the SSD tier, if there is one.
+    pub fn ssd(&mut self, report: &Report, now_us: u64) -> Option<Ssd> {
+        let (stats, disk) = (report.tiers?.stats, &report.server_info.disk);
+        let [size, busy, no_region, budget] =
+            [Rejection::Size, Rejection::Busy, Rejection::NoRegion, Rejection::Budget]
+                .map(|it| stats.refused[it as usize]);
+        self.ssd.add([stats.admitted, size, stats.displaced, busy + no_region, budget], now_us);
+        let [admitted, oversized, displaced, late, throttled] = self.ssd.sum(LONG_US, now_us);
+        let (shards_off, read_us, is_overloaded) = (stats.off, disk.read_us, disk.overloaded_cores > 0);
+        Some(Ssd { shards_off, read_us, is_overloaded, admitted, oversized, displaced, late, throttled })
     }
 }
 
