@@ -8,6 +8,7 @@
 //! - `report` renders results as a page.
 //! - `costs` compares the CPU time of each command with a stock server's.
 //! - `large-values` and `origin` measure huge collections and read-through.
+//! - `kv-cache` writes and reads large blocks as LLM servers do.
 //! - `servers` starts the servers for them, and `rounds` lets those take turns.
 //!
 //! The scenarios of `pinion-system-tests` are hidden subcommands.
@@ -18,6 +19,7 @@ mod compare;
 mod costs;
 mod floor;
 mod input;
+mod kv_cache;
 mod large_values;
 mod load;
 mod number_format;
@@ -79,6 +81,8 @@ enum Command {
     Costs(costs::Options),
     /// Measure stalls, memory, CPU and file size for huge collections, compared with Redis
     LargeValues(large_values::Options),
+    /// Write and read prompts of large blocks as LLM servers do: whole prompts, MB/s, memory, latency of small GETs
+    KvCache(Box<kv_cache::Options>),
     /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
     Origin(Box<origin::Options>),
     /// Replay recorded requests: hit ratios by eviction policy and size
@@ -128,6 +132,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::OriginOps(options) => ops::origins::run(options, &*stop_on_signal()?),
         Command::Diff(options) => diff::run(options, &*stop_on_signal()?),
         Command::LargeValues(options) => large_values::run(options, &*stop_on_signal()?),
+        Command::KvCache(options) => kv_cache::run(options, &*stop_on_signal()?),
         Command::Costs(options) => costs::run(options, &*stop_on_signal()?),
         Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?, |it| report::of_cluster(it).html()),
         Command::Origin(options) => origin::run(options, &*stop_on_signal()?),

@@ -46,7 +46,7 @@ use report::{Latency, LoadReport};
 use target::Target;
 use workload::{Order, Workload};
 
-pub use options::{Options, RequestOptions};
+pub use options::{Options, RequestOptions, ServerOptions};
 
 /// Connections used to fill a server. With deep pipelines, these are enough to saturate it.
 pub const FILL_CONNECTIONS: usize = 4;

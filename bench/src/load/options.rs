@@ -226,6 +226,16 @@ impl ServerOptions {
         }
     }
 
+    /// The `[USER:]PASSWORD` and the database number, from the URI or else from the flags.
+    ///
+    /// # Errors
+    /// The URI is invalid.
+    pub fn login(&self) -> io::Result<(Option<&str>, u32)> {
+        let uri = self.uri()?;
+        let credentials = uri.and_then(|uri| uri.credentials.as_deref()).or(self.authenticate.as_deref());
+        Ok((credentials, uri.map_or(self.select_db, |uri| uri.database)))
+    }
+
     fn uri(&self) -> io::Result<Option<&Uri>> {
         let uri = self.uri.as_deref().map(str::parse).transpose();
         let uri = uri.map_err(|why| io::Error::other(format!("--uri: {why}")))?;
@@ -256,10 +266,10 @@ impl Options {
         if let Some(refusal) = refusal {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, refusal));
         }
-        let uri = self.server.uri()?;
+        let (credentials, database) = self.server.login()?;
         Ok(Load {
-            credentials: uri.and_then(|uri| uri.credentials.as_deref()).or(self.server.authenticate.as_deref()),
-            database: uri.map_or(self.server.select_db, |uri| uri.database),
+            credentials,
+            database,
             connections: self.connections as usize,
             pipeline: self.pipeline,
             pacing: match self.rate {

@@ -11,7 +11,7 @@ mod pool;
 mod probe;
 mod report;
 mod sender;
-mod totals;
+pub mod totals;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,6 +1,7 @@
 //! The work that runs beside the load, and the servers that it needs.
 
 use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -245,7 +246,11 @@ fn form_cluster(server: &Server, other: &Server, timer: Timer<'_>) -> io::Result
 
 fn write_new_keys(connection: &mut Connection) -> io::Result<()> {
     for _ in 0..EVICTING_PIPELINE {
-        connection.send([b"SET", format!("new:{}", rand::random::<u64>()).as_bytes(), &[b'v'; EVICTING_BYTES]]);
+        connection.send([
+            b"SET",
+            format!("new:{}", RandomState::new().hash_one(())).as_bytes(),
+            &[b'v'; EVICTING_BYTES],
+        ]);
     }
     Ok(connection.drain()?)
 }

@@ -10,6 +10,7 @@ mod costs;
 mod diff;
 mod end_to_end;
 mod kill;
+mod kv_cache;
 mod ops;
 mod origin;
 mod origin_ops;
