@@ -5,12 +5,11 @@
 //! Absent on purpose: `IORING_OP_SHUTDOWN` and `IORING_OP_CLOSE`. The kernel hands a shutdown to a worker thread, which
 //! costs more than the call, and a close has nothing to wait for.
 
-use std::io;
 use std::mem::{MaybeUninit, size_of};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::{io, ptr};
 
 use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
-use std::ptr;
 
 use bytes::BytesMut;
 
@@ -174,9 +173,29 @@ fn outcome(call: impl Fn() -> isize) -> Result<usize, Errno> {
     }
 }
 
-/// The peer's address; `None` if the peer is gone or the family is neither IP nor unix.
+/// The peer's address, even if it has reset the connection; `None` if there is none, or it is neither IP nor unix.
 pub(crate) fn peer(socket: Socket) -> Option<Peer> {
-    end(socket, libc::getpeername)
+    end(socket, libc::getpeername).or_else(|| end(socket, former_peer_name))
+}
+
+/// Like getpeername(2), which fails after a reset.
+///
+/// # Safety
+/// `address` has room for an IPv6 address, and `len` is valid.
+unsafe extern "C" fn former_peer_name(
+    socket: libc::c_int,
+    address: *mut libc::sockaddr,
+    len: *mut libc::socklen_t,
+) -> libc::c_int {
+    // The option takes no length above that of the address.
+    let succeeds = |bytes: usize| {
+        // SAFETY: the kernel writes at most `bytes` bytes, for which the caller guarantees room.
+        unsafe {
+            len.write(bytes as libc::socklen_t);
+            libc::getsockopt(socket, libc::SOL_SOCKET, libc::SO_PEERNAME, address.cast(), len) == 0
+        }
+    };
+    if succeeds(size_of::<libc::sockaddr_in6>()) || succeeds(size_of::<libc::sockaddr_in>()) { 0 } else { -1 }
 }
 
 /// The local address; `None` unless it is a TCP socket.

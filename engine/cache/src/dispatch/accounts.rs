@@ -150,7 +150,12 @@ impl Cache {
 /// Shrinks the full accounts whose content can be dropped.
 pub(super) fn shrink_full(cache: &mut Cache) {
     if cache.accounts.is_full(Account::Tracking) {
-        let bytes = cache.accounts.own_excess(Account::Tracking);
+        // The invalidations must not overflow the account of messages while their clients keep reading.
+        let (accounts, core_count) = (&cache.accounts, cache.shards.core_count() as u64);
+        let spare_bytes = (accounts.bounds[Account::Messages] / 2).saturating_sub(accounts.total(Account::Messages));
+        let is_urgent = accounts.total(Account::Tracking) >= 2 * accounts.bounds[Account::Tracking];
+        let bytes =
+            accounts.own_excess(Account::Tracking).min(if is_urgent { u64::MAX } else { spare_bytes / core_count / 2 });
         cache.shards.observers.shrink_tracking(bytes as usize);
     }
     if cache.accounts.is_full(Account::Logs) {

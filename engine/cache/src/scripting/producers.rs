@@ -1,10 +1,10 @@
 //! The scripts that have added to a full account, on any core. Their next runs wait for that account.
 //!
-//! Scripts share entries, so the table fills up if every request has a new text. All scripts then wait, which bounds
-//! what such requests can add.
+//! Scripts share entries, so the table fills up if every request has a new text. That bounds what such requests
+//! can add. A script that was seen to add nothing during the hold keeps running.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -18,31 +18,48 @@ const BYTES_PER_ENTRY: usize = 4096;
 
 /// A handle to the table. A script is named by the first argument of its request: its text, digest or function name.
 // Atomics: an entry is the monotonic second until which it counts. A stale one lets one more run pass.
+// The second table has the hashes of the scripts that have added nothing.
 #[derive(Clone, Debug)]
-pub(crate) struct Producers(Arc<[AtomicU32; ENTRY_COUNT]>);
+pub(crate) struct Producers(Arc<[AtomicU32; ENTRY_COUNT]>, Arc<[AtomicU64; ENTRY_COUNT]>);
 
 impl Default for Producers {
     fn default() -> Producers {
-        Producers(Arc::new([const { AtomicU32::new(0) }; _]))
+        Producers(Arc::new([const { AtomicU32::new(0) }; _]), Arc::new([const { AtomicU64::new(0) }; _]))
     }
 }
 
 impl Producers {
     /// True if a script has to wait for the hold that began at `since_us`.
     pub fn contains(&self, name: &[u8], reason: WaitReason, since_us: u64) -> bool {
-        self.0[index(name, reason)].load(Ordering::Relaxed) > seconds(since_us)
+        let hash = hash(name, reason);
+        self.0[index(hash)].load(Ordering::Relaxed) > seconds(since_us)
+            && self.1[index(hash)].load(Ordering::Relaxed) != hash
+    }
+
+    /// Records that a run of a script has added nothing to the full account of `reason`, unless it is waiting for it.
+    pub fn record_harmless(&self, name: &[u8], reason: WaitReason, since_us: u64) {
+        let hash = hash(name, reason);
+        if self.0[index(hash)].load(Ordering::Relaxed) <= seconds(since_us) {
+            self.1[index(hash)].store(hash, Ordering::Relaxed);
+        }
     }
 
     /// Records that a script has added to the account of `reason`.
     pub fn record(&self, name: &[u8], reason: WaitReason, now_us: u64) {
-        for at in (index(name, reason)..).take(ENTRY_COUNT.min(1 + name.len() / BYTES_PER_ENTRY)) {
+        let hash = hash(name, reason);
+        let _ = self.1[index(hash)].compare_exchange(hash, 0, Ordering::Relaxed, Ordering::Relaxed);
+        for at in (index(hash)..).take(ENTRY_COUNT.min(1 + name.len() / BYTES_PER_ENTRY)) {
             self.0[at % ENTRY_COUNT].store(seconds(now_us) + REMEMBERED_S, Ordering::Relaxed);
         }
     }
 }
 
-fn index(name: &[u8], reason: WaitReason) -> usize {
-    xxh3_64_with_seed(name, reason as u64) as usize % ENTRY_COUNT
+fn hash(name: &[u8], reason: WaitReason) -> u64 {
+    xxh3_64_with_seed(name, reason as u64)
+}
+
+fn index(hash: u64) -> usize {
+    hash as usize % ENTRY_COUNT
 }
 
 fn seconds(us: u64) -> u32 {
@@ -66,8 +83,10 @@ mod tests {
     #[test]
     fn scripts_with_ever_new_texts_come_to_wait() {
         let producers = Producers::default();
+        producers.record_harmless(b"limit", WaitReason::Snapshot, 0);
         let texts = (0..50_000).map(|number: u32| number.to_string().into_bytes());
         let runs = texts.filter(|text| !producers.contains(text, WaitReason::Snapshot, 0));
         assert_eq!(runs.map(|text| producers.record(&text, WaitReason::Snapshot, 0)).count(), ENTRY_COUNT);
+        assert!(!producers.contains(b"limit", WaitReason::Snapshot, 0));
     }
 }

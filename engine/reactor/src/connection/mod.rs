@@ -257,6 +257,10 @@ pub struct Connection {
     pub clearing_since_us: Option<u64>,
     /// Its unsent output includes pub/sub messages or invalidations.
     pub has_messages: bool,
+    /// The size of those since then, in bytes.
+    pub pushed_bytes: usize,
+    /// They and not its replies make up its output, which therefore counts towards the account of messages.
+    pub holds_messages: bool,
     /// When the send in flight began or last advanced.
     pub sending_since_us: u64,
     /// How the client has read since its socket's buffer became full.
@@ -337,6 +341,8 @@ impl Connection {
             cleared_bytes: 0,
             clearing_since_us: None,
             has_messages: false,
+            pushed_bytes: 0,
+            holds_messages: false,
             sending_since_us: now_us,
             reading: None,
             may_overdraw: false,
@@ -474,8 +480,9 @@ impl Connection {
     /// field is listed, so that a new one needs an account.
     #[inline]
     pub fn held_bytes(&mut self) -> [usize; 2] {
+        let request_bytes = self.waiting_request_bytes();
         #[rustfmt::skip]
-let Connection {
+        let Connection {
             assembler, transport, backlog, replies,
             // Of a fixed size, which the account of connections has.
             client: _, state: _, lane: _, close_reason: _, heads_left: _, is_throttled: _, is_costly: _, peer_ended: _,
@@ -484,14 +491,25 @@ let Connection {
             is_probing: _, received_bytes: _, sent_bytes: _, dirty: _, on_run_list: _, commands_left: _, bytes_left: _,
             served_in_tick: _, progress_us: _, over_soft_since_us: _, active_us: _, rearmed_us: _, is_unix: _,
             linger_until_us: _, in_flight: _, corked_until_us: _, charged_bytes: _, unread_bytes: _, promised_bytes: _,
-            is_sendable: _, cleared_bytes: _, clearing_since_us: _,
+            is_sendable: _, cleared_bytes: _, clearing_since_us: _, pushed_bytes: _, holds_messages: _,
             message_bytes: _, referenced_bytes: _, has_messages: _, sending_since_us: _, reading: _, may_overdraw: _,
             waiting_bytes: _, grant: _, asked_us: _, granted_us: _, size_estimate: _, is_awaiting: _,
         } = self;
         [
-            assembler.held_bytes() + transport.session().map_or(0, |session| session.incomplete_bytes()),
-            backlog.held_bytes() + replies.held_bytes() + replies.job_bytes() + transport.held_bytes(),
+            assembler.held_bytes()
+                + transport.session().map_or(0, |session| session.incomplete_bytes())
+                + request_bytes,
+            backlog.held_bytes() + replies.held_bytes() + replies.job_bytes() - request_bytes + transport.held_bytes(),
         ]
+    }
+
+    /// The size of its next request, if that has needed a grant and has yet to run. It keeps the grant until then.
+    #[inline]
+    pub fn waiting_request_bytes(&mut self) -> usize {
+        if self.grant == Grant::Unneeded {
+            return 0;
+        }
+        self.replies.job().filter(|job| job.held_request().is_some()).map_or(0, |job| job.held_bytes())
     }
 }
 #[inline]

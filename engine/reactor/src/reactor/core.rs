@@ -51,6 +51,9 @@ use crate::reactor::replication::Replication;
 use crate::reactor::snapshot::load::SnapshotInput;
 use crate::reactor::snapshot::save::Saver;
 
+/// CLIENT LIST reports output as Redis keeps it: in one buffer of this size, and a list of further ones.
+const REDIS_BUFFER_BYTES: usize = 16 * 1024;
+
 /// The options of a SHUTDOWN command.
 #[derive(Clone, Debug, Default)]
 pub struct ShutdownRequest {
@@ -585,12 +588,14 @@ impl Core {
         connection.shrink_if_idle(self.now.mono_us);
         self.buffers.recharge(connection);
         let Some(client) = connection.client else { return };
+        let unsent_bytes = connection.unsent_bytes();
+        let listed_bytes = unsent_bytes.saturating_sub(REDIS_BUFFER_BYTES);
         let stats = BufferStats {
             query_bytes: connection.assembler.held_bytes() + connection.backlog.len(),
             query_free_bytes: connection.backlog.held_bytes().saturating_sub(connection.backlog.len()),
-            output_bytes: connection.unsent_bytes(),
-            output_values: 0,
-            output_value_bytes: 0,
+            output_bytes: unsent_bytes.min(REDIS_BUFFER_BYTES),
+            output_values: listed_bytes.div_ceil(REDIS_BUFFER_BYTES),
+            output_value_bytes: listed_bytes,
             total_bytes: size_of::<Connection>() + connection.charged_bytes,
             received_bytes: connection.received_bytes,
             sent_bytes: connection.sent_bytes,

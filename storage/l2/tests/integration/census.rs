@@ -31,7 +31,7 @@ fn the_count_is_that_of_the_keys_that_reads_find() {
                     60..100 => _ = rig.get(name),
                     _ => {
                         let expires_at_ms = random.random_bool(0.2).then_some(rig.now_ms + 100);
-                        rig.tier.note_promotion(l2::id_of(name.keyspace, name.hash));
+                        rig.tier.note_promotion(&name.key());
                         let _ = rig.offer(name, &vec![1; random.random_range(1..20_000)], expires_at_ms, 1);
                     }
                 }

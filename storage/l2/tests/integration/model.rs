@@ -3,11 +3,11 @@
 
 use std::collections::HashMap;
 
+use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::rig::{self, End, Given, Name, Rig, small};
 use l2::{DiskOp, Geometry, LookUp, PieceWrite, ReadId, Stats};
-use rand::rngs::StdRng;
 
 /// The default number of simulation runs; PINION_SEEDS overrides it.
 const SEEDS: u64 = 300;
@@ -221,7 +221,7 @@ impl World {
         if self.memory.len() > KEYS / 4 {
             self.evict();
         }
-        self.rig.tier.advance(rig.now_ms);
+        self.rig.tier.advance(self.rig.now_ms);
     }
 
     /// Completes all remaining operations.

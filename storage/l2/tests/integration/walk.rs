@@ -110,7 +110,7 @@ fn a_walk_yields_nothing_after_a_flush() {
 fn walks_of_keys_continue_from_any_position() {
     let (mut rig, items) = filled(false);
     let (mut position, mut keys) = (0, Vec::new());
-    while let Some(mut walk) = rig.tier.walk_keys(0, position, false) {
+    while let Some(mut walk) = rig.tier.walk_keys(0, position) {
         loop {
             match rig.tier.step(&mut walk, rig.now_ms) {
                 Step::Item(item) => break keys.push(item.record.key().to_vec()),

@@ -14,6 +14,7 @@ use crate::modes::cache_mode;
 use crate::scripting::{Program, Reach, Running, key_count};
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
+use crate::wait::WaitReason;
 
 impl Cache {
     /// The effective `script-memory-limit`.
@@ -110,14 +111,18 @@ pub(crate) fn run(
 /// Makes the next runs of a script wait for the full accounts to which it has just added.
 #[inline]
 pub(super) fn record_producer(cache: &mut Cache, name: &[u8]) {
-    if cache.scripts.fed.is_empty() {
+    if cache.waits.held().is_empty() && cache.scripts.fed.is_empty() {
         return;
     }
-    for reason in std::mem::take(&mut cache.scripts.fed).iter() {
-        cache.scripts.script_cache.producers.record(name, reason, cache.dataset.now.mono_us);
+    let (fed, producers) = (std::mem::take(&mut cache.scripts.fed), &cache.scripts.script_cache.producers);
+    for reason in WaitReason::ALL {
+        if fed.contains(reason) {
+            producers.record(name, reason, cache.now.mono_us);
+        } else if let Some(since_us) = cache.waits.held_since_us(reason) {
+            producers.record_harmless(name, reason, since_us);
+        }
     }
 }
-
 /// Records whether a run was short.
 fn record_length(cache: &Cache, name: &[u8], began_ns: u64, has_finished: bool) {
     let spent_ns = if has_finished { cache.timing.read().saturating_sub(began_ns) } else { u64::MAX };

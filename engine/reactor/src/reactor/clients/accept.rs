@@ -139,7 +139,7 @@ fn set_lane(core: &mut Core, client: ClientIndex, lane: Lane) {
     connection.is_throttled &= lane == Lane::Client;
 }
 
-/// Returns the socket's peer. Closes the socket instead if the peer is gone or the server is shutting down.
+/// Returns the socket's peer. Closes the socket instead if it has none, or the server is shutting down.
 fn peer_or_close<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) -> Option<Peer> {
     let peer = if core.stopping { None } else { ring.peer(socket) };
     if peer.is_none() {

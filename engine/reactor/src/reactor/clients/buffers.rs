@@ -94,7 +94,9 @@ impl BufferUsage {
     pub fn recharge(&mut self, connection: &mut Connection) {
         self.discharge(connection);
         let (unsent_bytes, [incoming_bytes, queued_bytes]) = (connection.unsent_bytes(), connection.held_bytes());
-        *if connection.has_messages { &mut connection.message_bytes } else { &mut connection.unread_bytes } =
+        connection.holds_messages = connection.has_messages
+            && (connection.is_subscriber || unsent_bytes <= 2 * connection.pushed_bytes + UNCHARGED_BYTES_MAX);
+        *if connection.holds_messages { &mut connection.message_bytes } else { &mut connection.unread_bytes } =
             queued_bytes;
         connection.charged_bytes = queued_bytes + incoming_bytes;
         connection.referenced_bytes = unsent_bytes.saturating_sub(queued_bytes);

@@ -132,12 +132,26 @@ pub fn release(core: &mut Core, index: u32) {
     set_grant(core, index, Grant::Unneeded);
 }
 
-/// The memory of a connection's unfinished request and transaction, once the announced bytes have arrived.
+/// Call when a request has run. The next one has to ask anew, or one client could keep a grant forever.
+#[inline]
+pub fn release_after_request(core: &mut Core, index: u32) {
+    let Some(connection) = core.connections.at(index).filter(|it| it.grant != Grant::Unneeded) else { return };
+    if connection.assembler.is_idle()
+        && connection.waiting_request_bytes() == 0
+        && connection.client.is_some_and(|client| core.cache.transaction_bytes_of(client) == 0)
+    {
+        release(core, index);
+    }
+}
+
+/// The memory of a connection's unfinished or waiting request and its transaction, once the announced bytes have arrived.
 pub fn needed_bytes(core: &mut Core, index: u32) -> usize {
     let Some(connection) = core.connections.at(index).filter(|it| it.state == State::Open) else { return 0 };
     let assembler = &connection.assembler;
     let request_bytes = if assembler.is_idle() { 0 } else { assembler.held_bytes() + assembler.promised() };
-    request_bytes + connection.client.map_or(0, |client| core.cache.transaction_bytes_of(client))
+    request_bytes
+        + connection.waiting_request_bytes()
+        + connection.client.map_or(0, |client| core.cache.transaction_bytes_of(client))
 }
 
 fn is_small(core: &Core, need: usize) -> bool {

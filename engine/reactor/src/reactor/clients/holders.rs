@@ -18,8 +18,8 @@ const RISES_MAX: u32 = 4;
 /// What closing a connection would free of an account.
 pub fn bytes_of(connection: &Connection, account: Account) -> u64 {
     let bytes = match account {
-        Account::Messages if connection.has_messages => connection.message_bytes + connection.referenced_bytes,
-        Account::RemovedValues if !connection.has_messages => connection.referenced_bytes,
+        Account::Messages if connection.holds_messages => connection.message_bytes + connection.referenced_bytes,
+        Account::RemovedValues if !connection.holds_messages => connection.referenced_bytes,
         Account::Replies => connection.unread_bytes,
         _ => 0,
     };

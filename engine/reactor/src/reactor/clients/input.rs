@@ -389,10 +389,7 @@ fn execute_assembled<P: ClientProtocol>(core: &mut Core, index: u32) {
     {
         connection.assembler = assembler;
     }
-    if core.client(index).is_some_and(|client| core.cache.transaction_bytes_of(client) == 0) {
-        // The next request has to ask anew, or one client could keep a grant forever.
-        grants::release(core, index);
-    }
+    grants::release_after_request(core, index);
     core.recharge(index);
     core.pause_if_unread(index);
 }

@@ -183,7 +183,9 @@ pub fn on_sent<R: Ring>(
                     // Thousands of other clients may keep such buffers too.
                     connection.replies.shrink();
                 }
-                connection.has_messages &= connection.replies.is_ready();
+                if !connection.replies.is_ready() {
+                    (connection.has_messages, connection.pushed_bytes) = (false, 0);
+                }
                 core.buffers.recharge(connection);
             }
             if !connection.replies.is_ready() {

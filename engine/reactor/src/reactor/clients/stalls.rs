@@ -142,8 +142,9 @@ fn close_senders(core: &mut Core) {
         let has_queued = connection.granted_us.saturating_sub(connection.asked_us) >= PATIENCE_US;
         let is_late = silent_us >= if has_queued { SHORT_PATIENCE_US } else { PATIENCE_US }
             || now_us - connection.granted_us >= HELD_US_MAX;
-        let waits_for_server =
-            connection.on_run_list || connection.replies.is_waiting() && !connection.is_blocked_indefinitely();
+        let waits_for_server = connection.on_run_list
+            || connection.waiting_request_bytes() > 0
+            || connection.replies.is_waiting() && !connection.is_blocked_indefinitely();
         let is_holder = match connection.grant {
             Grant::Unneeded | Grant::Waiting => false,
             Grant::UpTo(bytes) => bytes > grants::SMALL_BYTES || !connection.assembler.is_idle(),

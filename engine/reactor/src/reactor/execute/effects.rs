@@ -153,7 +153,9 @@ fn push(core: &mut Core, client: ClientIndex, message: &Pushed, is_invalidation:
     if connection.state != State::Open {
         return;
     }
-    (connection.is_subscriber, connection.has_messages) = (is_subscriber, true);
+    connection.is_subscriber = is_subscriber;
+    connection.pushed_bytes += message.bytes.len() + message.shared.iter().map(|(_, value)| value.len()).sum::<usize>();
+    connection.has_messages = true;
     if is_invalidation {
         connection.replies.push_after_reads(message, |job| job.may_have_read());
     } else {

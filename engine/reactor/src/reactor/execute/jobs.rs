@@ -9,6 +9,7 @@ use uring::Token;
 
 use crate::connection::State;
 use crate::connection::replies::Encoded;
+use crate::reactor::clients::grants;
 use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
 use crate::reactor::execute::{batch, effects, fan_out};
@@ -132,6 +133,7 @@ fn run_step(core: &mut Core, index: u32) {
                 connection.state = State::Draining;
                 connection.replies.drop_queued_jobs();
             }
+            grants::release_after_request(core, index);
             // Many of its postponed requests may run in this tick.
             core.pause_if_unread(index);
             core.schedule_next(index);
