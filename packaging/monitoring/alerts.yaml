@@ -399,6 +399,16 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#ssd-overloaded
 
+  - alert: PinionSsdDropping
+    expr: pinion_problem{problem="ssd-dropping"} >= 2
+    for: 5m
+    labels: { severity: warning, problem: ssd-dropping }
+    annotations:
+      summary: The SSD tier of {{ $labels.instance }} drops evicted items
+      description: Run pinion-ctl doctor, which names the setting to change.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#ssd-dropping
+
 - name: pinion-origins
   interval: 15s
   rules:

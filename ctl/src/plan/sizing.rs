@@ -17,7 +17,7 @@ const HEADER_BYTES: f64 = 30.0;
 const PACKET_BYTES: f64 = 2.0 * 66.0;
 /// An item's header and padding on the SSD.
 const SSD_ITEM_OVERHEAD_BYTES: f64 = 50.0;
-/// The default of `l2-max-value-size`.
+/// The largest value of any type that goes to the SSD by default.
 const SSD_ITEM_BYTES_MAX: f64 = (16 << 20) as f64;
 /// The memory of an empty server.
 const PROCESS_BYTES: f64 = 32e6;

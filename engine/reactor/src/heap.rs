@@ -32,6 +32,8 @@ const SPARE_BYTES_MIN: usize = 32 * 1024 + 1;
 /// A core's spares may take 1 / `SPARES_DIVISOR` of its memory, up to `SPARES_BYTES_MAX`.
 const SPARES_DIVISOR: usize = 256;
 const SPARES_BYTES_MAX: usize = 64 << 20;
+/// The same if its owner charges them, which lets it keep values of megabytes.
+const CHARGED_SPARES_DIVISOR: usize = 16;
 const SPARE_COUNT_MAX: usize = 64;
 /// The bytes that one step returns to the kernel. Smaller blocks are freed at once.
 const RETURNED_PER_STEP_BYTES: usize = 256 * 1024;
@@ -50,7 +52,7 @@ static SETTINGS: &[u8; 83] = b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious
 
 thread_local! {
     // `SPARES` has no destructor and no lazy initialization, so the allocator can use it at any time.
-    static SPARES: Spares = const { Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0) } };
+    static SPARES: Spares = const { Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0), bytes_max: Cell::new(0) } };
     static RETURNING: Returning = const {
         Returning { blocks: [const { Cell::new(None) }; _], bytes: Cell::new(0), bytes_max: Cell::new(0) }
     };
@@ -114,11 +116,12 @@ fn home_flags(layout: Layout) -> Option<c_int> {
 }
 
 /// Frees this thread's spares that have been unused since the previous call, and sets the limit on spares from
-/// `memory_bytes`, the core's share of `maxmemory`.
-pub fn trim_spares(memory_bytes: usize) {
+/// `memory_bytes`, the core's share of `maxmemory`. The limit is higher if the core charges `spare_bytes`.
+pub fn trim_spares(memory_bytes: usize, is_charged: bool) {
     RETURNING.with(|returning| returning.bytes_max.set(memory_bytes / RETURNING_DIVISOR));
     SPARES.with(|spares| {
-        let mut room_bytes = (memory_bytes / SPARES_DIVISOR).min(SPARES_BYTES_MAX);
+        let mut room_bytes = (memory_bytes / if is_charged { CHARGED_SPARES_DIVISOR } else { SPARES_DIVISOR }).min(SPARES_BYTES_MAX);
+spares.bytes_max.set(room_bytes);
         for block in &spares.blocks {
             let Some(spare) = block.take() else { continue };
             if spare.is_old || spare.layout.size() > room_bytes {
@@ -132,6 +135,9 @@ pub fn trim_spares(memory_bytes: usize) {
         spares.room_bytes.set(room_bytes);
     });
 }
+
+/// The size of this thread's spares.
+pub fn spare_bytes() -> usize { SPARES.with(|spares| spares.bytes_max.get() - spares.room_bytes.get()) }
 
 /// The bytes of freed blocks that this thread has yet to return to the kernel.
 #[inline]
@@ -238,7 +244,8 @@ struct Spares {
     blocks: [Cell<Option<Spare>>; SPARE_COUNT_MAX],
     /// Bytes that further spares may hold.
     room_bytes: Cell<usize>,
-}
+/// The same if there were none.
+bytes_max: Cell<usize>, }
 
 #[derive(Clone, Copy)]
 struct Spare {
@@ -326,7 +333,7 @@ mod tests {
 
     /// Frees a block on a core with `memory_bytes`, and returns true if the next allocation reuses it.
     fn is_reused(memory_bytes: usize, freed_bytes: usize, wanted_bytes: usize) -> bool {
-        trim_spares(memory_bytes);
+        trim_spares(memory_bytes, false);
         let [freed, wanted] = [freed_bytes, wanted_bytes].map(|bytes| Layout::array::<u8>(bytes).unwrap());
         // SAFETY: the sizes are above zero; the block is written within its size and freed once, with its layout.
         unsafe {
@@ -342,8 +349,8 @@ mod tests {
             Heap.dealloc(start, wanted);
             start
         };
-        trim_spares(memory_bytes);
-        trim_spares(memory_bytes);
+        trim_spares(memory_bytes, false);
+        trim_spares(memory_bytes, false);
         assert!(SPARES.with(|spares| spares.blocks.iter().all(|block| block.get().is_none())));
         spare.is_some_and(|spare| spare.start.as_ptr() == start)
     }

@@ -125,8 +125,8 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
     }
 
     "SSD tier" {
-        /// The largest value that goes to the SSD. 0 admits any string, and collections up to 16 MiB: evicting or reading
-        /// a collection occupies its core for a few milliseconds per megabyte.
+        /// The largest value that goes to the SSD. 0 admits any string, and collections up to 16 MiB: evicting or
+        /// reading a collection occupies its core for a few milliseconds per megabyte.
         l2_max_value_size: u64 = "0" in Memory { range: 256 * KIB..=GIB, zero: true }, AnyTime;
 
         /// Includes the items on the SSD in snapshots.
@@ -135,7 +135,7 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// Includes the items on the SSD in backups. With no, each backup warns with the number that it leaves out.
         l2_backups: bool = "yes" in YesNo, AnyTime;
 
-        /// SCAN, KEYS, DBSIZE and RANDOMKEY cover the keys on the SSD. A full iteration reads the whole tier.
+        /// SCAN, KEYS, DBSIZE and RANDOMKEY cover the keys on the SSD. A full iteration reads all small items.
         l2_scan: bool = "yes" in YesNo, AnyTime;
 
         /// Maximum bytes per second that are read from the SSD for replicas, slot migrations, snapshots and AOF

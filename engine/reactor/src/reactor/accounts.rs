@@ -22,6 +22,7 @@ use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::{overdraft, stalls};
 use crate::reactor::core::Core;
 use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, MemoryLoad};
+use crate::heap;
 
 /// The accounts are reviewed before their time if the connections' buffers have changed by this much.
 const REVIEW_AFTER_BYTES: usize = 128 * 1024;
@@ -85,6 +86,7 @@ impl Core {
             (Account::Pending, self.mesh.held_bytes() + self.waiters.held_bytes()),
             (Account::Snapshot, self.saver.held_bytes() / self.mesh.core_count()),
             (Account::Links, self.peers.held_bytes()),
+(Account::Ssd, if self.cache.has_tiers() { heap::spare_bytes() } else { 0 }),
             (Account::Connections, self.cache.client_count() * CONNECTION_BYTES),
         ] {
             own[account] = bytes as u64;

@@ -69,6 +69,7 @@ mod ssd;
 mod ssd_copies;
 mod ssd_files;
 mod ssd_inspect;
+mod ssd_large;
 mod stand_in;
 mod start_stop;
 mod status;

@@ -15,6 +15,8 @@ use crate::stream::{Buffered, Kind, WriteId};
 
 /// The most write buffers that a tier keeps for reuse.
 const SPARES_MAX: usize = 2;
+/// A write buffer of large values has no more frames than this.
+const LARGE_FRAMES_MAX: usize = 8;
 
 impl Tier {
     /// Admits an evicted item if it is worth a write.
@@ -206,8 +208,9 @@ impl Tier {
                 }
             }
         }
-        // A piece that was flushed half empty shows that writes are rare.
-        if self.spares.len() < SPARES_MAX && piece.filled > crate::PIECE_BYTES / 2 {
+        // A piece that was flushed half empty shows that writes are rare, unless it ends a large value.
+let (is_large, is_full) = (piece.items.len() <= LARGE_FRAMES_MAX && self.largest_bytes > 0, piece.filled > crate::PIECE_BYTES / 2);
+if self.spares.len() < if is_large { self.pieces_max.div_ceil(2) + 1 } else { SPARES_MAX * usize::from(is_full) } {
             self.spares.extend(Arc::into_inner(piece));
         }
     }
