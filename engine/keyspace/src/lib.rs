@@ -38,9 +38,9 @@ pub mod successors;
 mod values;
 
 pub use changes::{
-    Change, Chunk, Commands, DEMOTION_MARK, Event, EventNames, EventSource, FrozenValue, Group, Interest, KeyLog,
-    Lease, Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder, SerialPosition,
-    TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
+    Change, Chunk, Commands, DEMOTION_MARK, DICTIONARIES_PREFIX, Event, EventNames, EventSource, FrozenValue, Group,
+    Interest, KeyLog, Lease, Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder,
+    SerialPosition, TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
 };
 pub use compression;
 pub use cores::{CORES_MAX, CoreId, CoreSet};

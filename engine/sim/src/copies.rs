@@ -182,7 +182,7 @@ fn read(pieces: &[Piece], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
                     return Err(format!("{name} is twice in the snapshot"));
                 }
             }
-            FileEntry::Library(_) | FileEntry::Module { .. } => {}
+            FileEntry::Library(_) | FileEntry::Dictionaries(_) | FileEntry::Module { .. } => {}
         }
     }
     Ok(found)

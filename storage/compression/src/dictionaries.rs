@@ -1,7 +1,7 @@
 //! The state that the cores and the trainer share, and the file that keeps its dictionaries for the SSD tier.
 //!
 //! ```text
-//!   "PINDICT1" | for each, oldest first: length, u32 | family | length, u32 | content | ... | XXH3 of all that, u64
+//!   "PINDICT1" | for each, current last: length, u32 | family | length, u32 | content | ... | XXH3 of all that, u64
 //! ```
 
 use std::fmt;
@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::dictionary::{Dictionary, LEVEL};
 use crate::samples::Bins;
+use crate::updates::Sent;
 
 const MAGIC: &[u8] = b"PINDICT1";
 
@@ -37,6 +38,12 @@ pub(crate) struct Family {
     pub ratio: f64,
 }
 
+impl Family {
+    pub fn id(&self) -> Option<u32> {
+        self.dictionary.as_ref().map(|it| it.id())
+    }
+}
+
 /// What a compressor needs to know. It is replaced, never changed.
 #[derive(Clone, Default)]
 pub(crate) struct Catalog {
@@ -50,13 +57,23 @@ pub(crate) struct Catalog {
     /// The calls of `Dictionaries::flush`.
     pub flush_count: u64,
     /// The dictionaries at the last of them. A snapshot may still hold some, but no stored value does.
-    flushed: Vec<Weak<Dictionary>>,
+    pub flushed: Vec<Weak<Dictionary>>,
+    /// The dictionaries that updates have replaced, oldest first.
+    pub replaced: Vec<Weak<Dictionary>>,
+    /// The dictionaries that updates have added.
+    pub adopted_count: u64,
+    /// Grows when this server's followers need all its families again.
+    pub lead_count: u64,
 }
 
 impl Catalog {
     #[inline]
     pub fn family(&self, prefix: &[u8]) -> Option<&Family> {
         self.families.binary_search_by(|it| (*it.prefix).cmp(prefix)).ok().map(|at| &self.families[at])
+    }
+
+    pub fn is_flushed(&self, dictionary: &Arc<Dictionary>) -> bool {
+        self.flushed.iter().any(|it| it.as_ptr() == Arc::as_ptr(dictionary))
     }
 
     pub fn set(&mut self, family: Family) {
@@ -76,6 +93,11 @@ pub(crate) struct Shared {
     pub bins: Mutex<Bins>,
     /// Complete samples wait for the trainer, or it is working on them.
     pub is_due: AtomicBool,
+    pub is_following: AtomicBool,
+    pub adopting: Mutex<()>,
+    /// The state of the replication stream and the AOF, and the `version` that they are known to have all of.
+    pub sent: Mutex<Sent>,
+    pub sent_version: AtomicU64,
     watcher: OnceLock<Waker>,
 }
 
@@ -94,7 +116,7 @@ impl fmt::Debug for Dictionaries {
 }
 
 impl Dictionaries {
-    /// Has `watcher` woken when `is_on`, `is_training_due` or `flush_count` changes.
+    /// Has `watcher` woken when `is_on`, `is_training_due` or `file_version` changes.
     pub fn watch(&self, watcher: Waker) {
         self.0.watcher.get_or_init(|| watcher);
     }
@@ -109,6 +131,8 @@ impl Dictionaries {
         let is_used = options.is_on || before.round > 0;
         if is_used && options != before.options {
             *lock(&self.0.bins) = Bins::default();
+            // Updates are ignored while compression is off, so it could not follow on from there.
+            self.0.is_following.fetch_and(options.is_on, Ordering::Relaxed);
             self.publish(|catalog| (catalog.options, catalog.round) = (options, catalog.round + 1));
             self.notify();
         }
@@ -124,10 +148,17 @@ impl Dictionaries {
         *bins = Bins::default();
         self.publish(|it| (it.families, it.flushed, it.flush_count) = (Vec::new(), flushed, it.flush_count + 1));
         drop(bins);
+        self.lead();
         self.notify();
     }
 
-    /// Changes when a flush has outdated the file.
+    /// Changes when a flush or an update has outdated the file.
+    pub fn file_version(&self) -> u64 {
+        let catalog = self.catalog();
+        catalog.flush_count + catalog.adopted_count
+    }
+
+    /// The calls of `flush`.
     pub fn flush_count(&self) -> u64 {
         self.catalog().flush_count
     }
@@ -157,8 +188,9 @@ impl Dictionaries {
     /// Encodes all dictionaries since the last flush.
     pub fn to_file(&self) -> Vec<u8> {
         let (mut file, catalog) = (MAGIC.to_vec(), self.catalog());
-        let is_kept = |it: &&Arc<Dictionary>| catalog.flushed.iter().all(|old| old.as_ptr() != Arc::as_ptr(it));
-        for part in self.all().iter().filter(is_kept).flat_map(|it| [&it.family, &it.content]) {
+        let mut all = self.all();
+        all.sort_by_key(|it| catalog.family(&it.family).and_then(Family::id) == Some(it.id()));
+        for part in all.iter().filter(|it| !catalog.is_flushed(it)).flat_map(|it| [&it.family, &it.content]) {
             file.extend((part.len() as u32).to_le_bytes());
             file.extend_from_slice(part);
         }
@@ -190,6 +222,7 @@ impl Dictionaries {
         let mut all = lock(&self.0.all);
         all.retain(|it| it.strong_count() > 0);
         all.push(Arc::downgrade(&dictionary));
+        self.0.held_bytes.fetch_add(dictionary.held_bytes(), Ordering::Relaxed);
         Some(dictionary)
     }
 

@@ -39,6 +39,7 @@ pub struct Dictionary {
     id: u32,
     pub(crate) family: Box<[u8]>,
     pub(crate) content: Box<[u8]>,
+    pub(crate) level: i32,
     encoder: CDict<'static>,
     decoder: DDict<'static>,
 }
@@ -56,8 +57,12 @@ impl Dictionary {
         // Without an ID of zstd's own, each frame is four bytes shorter.
         content.get_mut(4..8)?.fill(0);
         let (encoder, decoder) = (CDict::try_create(&content, level)?, DDict::try_create(&content)?);
-        let id = (xxh3_64(&content) ^ xxh3_64(family)) as u32;
-        Some(Dictionary { id, family: family.into(), content: content.into(), encoder, decoder })
+        let id = Dictionary::id_for(family, &content);
+        Some(Dictionary { id, family: family.into(), content: content.into(), level, encoder, decoder })
+    }
+
+    pub(crate) fn id_for(family: &[u8], content: &[u8]) -> u32 {
+        (xxh3_64(content) ^ xxh3_64(family)) as u32
     }
 
     /// Its ID.

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //!   a shard's Compressor --samples--> Dictionaries --train, off the cores--> catalog --> every Compressor
+//!                                                                                  |
+//!                           a follower's catalog <--snapshot, AOF, replication-- updates
 //! ```
 //!
 //! Invariants
@@ -20,11 +22,13 @@ mod samples;
 #[cfg(test)]
 mod tests;
 mod training;
+mod updates;
 
 pub use compressor::Compressor;
 pub use dictionaries::{Decompressor, Dictionaries, Options};
 pub use dictionary::{Dictionary, id_of, plain_length};
 pub use samples::Samples;
+pub use updates::Checkpoint;
 
 /// The lengths of the values that are compressed. A longer one would take more than a tick's budget.
 pub const VALUE_BYTES: std::ops::RangeInclusive<usize> = 64..=16 * 1024;

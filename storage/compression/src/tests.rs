@@ -97,3 +97,44 @@ fn the_fast_level_is_chosen_only_where_it_compresses_as_well() {
         assert_eq!(trained.held_bytes(), expected.held_bytes(), "each level has its own size of tables: {level}");
     }
 }
+
+fn follow_all(leader: &Compressor, follower: &mut Compressor) {
+    while let Some(update) = leader.dictionaries().next_update() {
+        follower.dictionaries().follow(&update);
+    }
+    follower.refresh();
+}
+
+#[test]
+fn a_follower_uses_its_leaders_dictionaries_and_trains_only_once_it_leads() {
+    let (leader, follower) = (&mut compressor(64 << 20), &mut compressor(64 << 20));
+    let first = learn(leader, "a:1", |it| value(1, it)).unwrap().id();
+    follow_all(leader, follower);
+    let held = follower.dictionaries().find(first).unwrap();
+    let second = learn(leader, "a:1", |it| value(2, it)).unwrap().id();
+    follow_all(leader, follower);
+    let used = [1, 2].map(|style| follower.compress_stored(b"a:1", &value(style, 0), &mut Vec::new()).unwrap().id());
+    assert_eq!(used, [held.id(), second], "a stored value gets the generation that suits it");
+    assert!(learn(follower, "b:1", |it| value(3, it)).is_none());
+    leader.dictionaries().configure(Options::default());
+    follow_all(leader, follower);
+    assert!(learn(follower, "b:1", |it| value(3, it)).is_some());
+}
+
+#[test]
+fn a_follower_bounds_its_dictionaries_and_survives_damaged_updates() {
+    let leader = &mut compressor(64 << 20);
+    let used = [1, 2, 3].map(|style| learn(leader, &format!("{style}:"), |it| value(style, it)).unwrap());
+    let (small, off) = (&mut compressor(1 << 20), Dictionaries::default());
+    for mut update in leader.dictionaries().checkpoint().unwrap().updates().chain([used[0].to_update()]) {
+        small.dictionaries().follow(&update);
+        off.follow(&update);
+        for at in 0..update.len().min(64) {
+            compressor(64 << 20).dictionaries().follow(&update[..at]);
+            update[at] ^= 0x81;
+            compressor(64 << 20).dictionaries().follow(&update);
+            update[at] ^= 0x81;
+        }
+    }
+    assert_eq!((small.dictionaries().all().len(), off.all().len(), off.is_following()), (1, 0, false));
+}

@@ -8,8 +8,8 @@ use crate::{Dictionaries, Dictionary, Samples};
 
 /// The dictionaries take at most `maxmemory` divided by this, unless there is only one.
 const MEMORY_DIVISOR: usize = 32;
-const DICTIONARIES_MAX: usize = 64;
-const FAMILIES_MAX: usize = 256;
+pub(crate) const DICTIONARIES_MAX: usize = 64;
+pub(crate) const FAMILIES_MAX: usize = 256;
 /// A family that compresses less is left alone.
 const RATIO_MIN: f64 = 1.4;
 /// A dictionary is trained again if its ratio has fallen by this factor, and replaced if the new one gains as much.

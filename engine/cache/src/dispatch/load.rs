@@ -72,6 +72,16 @@ impl Cache {
 
     /// Stores a loaded key, replacing any existing value. The key's shard must be here.
     pub fn load(&mut self, partial: &mut PartialValue, database: usize, item: LoadedItem<'_>) -> LoadOutcome {
+        if item.notes.dictionary.is_none() {
+            return self.store_loaded(partial, database, item);
+        }
+        self.shards.choose_dictionary(item.key, item.notes.dictionary);
+        let outcome = self.store_loaded(partial, database, item);
+        self.shards.choose_dictionary(item.key, None);
+        outcome
+    }
+
+    fn store_loaded(&mut self, partial: &mut PartialValue, database: usize, item: LoadedItem<'_>) -> LoadOutcome {
         let LoadedItem { key, expires_at_ms, notes, value } = item;
         let (now_ms, PartialValue { decoder, is_too_large }) = (load_time_ms(self), std::mem::take(partial));
         if decoder.is_some() || is_too_large {
@@ -128,6 +138,7 @@ impl Cache {
                         return Err(format!("{loaded:?} {}", parts.location()));
                     }
                 }
+                FileEntry::Dictionaries(update) => self.shards.follow_dictionaries(&update),
                 FileEntry::Library(_) | FileEntry::Module { .. } => {}
             }
         }

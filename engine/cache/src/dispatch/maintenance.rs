@@ -24,7 +24,8 @@ impl Cache {
             // expired or were evicted.
             blocking::serve_ready(self);
         }
-        let more = self.maintain_shards();
+        let more = self.shards.has_compression() && share_dictionaries(self);
+        let more = self.maintain_shards() || more;
         pubsub::sweep(self)
             | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves, &mut self.effects.incidents)
             | more
@@ -176,6 +177,14 @@ impl Cache {
         let policy = role::eviction_policy(self);
         self.shards.memory_mut().set_policy(policy);
     }
+}
+
+/// Passes changes of the compression dictionaries to the replicas and the AOF. Returns true if more may be due.
+fn share_dictionaries(cache: &mut Cache) -> bool {
+    // A primary without a lease may have been replaced, and its stream must then not grow.
+    let has_lease = cache.cluster.clustering().is_none_or(|it| it.leased_until_us() > cache.now.mono_us);
+    let may_write = has_lease || cache.is_replica();
+    !cache.saves.is_loading() && cache.shards.share_dictionaries(may_write)
 }
 
 /// Runs expiry and eviction, and times them for the latency monitor.

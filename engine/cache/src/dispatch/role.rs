@@ -44,6 +44,16 @@ impl Cache {
         change_primary(self, primary, false)
     }
 
+    /// True if the AOF replay should not end yet, because keys could then be evicted for values that are about to
+    /// shrink. Requires all shards.
+    pub fn awaits_compression(&mut self) -> bool {
+        self.shards.refresh_compression();
+        let held = self.shards.held_cores();
+        let cores = self.shards.map_cores(held, |shards| (shards.is_compressing(), shards.memory().charged_bytes()));
+        let used_bytes: u64 = cores.iter().map(|(_, bytes)| bytes).sum();
+        cores.iter().any(|(is_compressing, _)| *is_compressing) && used_bytes > self.memory_limit() / 2
+    }
+
     /// Ends the AOF replay and starts journaling. Requires all shards.
     pub fn end_replay(&mut self) {
         self.shards.begin_journal();
@@ -176,6 +186,10 @@ fn change_primary(cache: &mut Cache, primary: Option<Primary>, takes_over: bool)
         _ => {}
     }
     cache.shards.set_replica(primary.is_some());
+    if !cache.saves.is_loading() {
+        // The next primary may send no dictionaries.
+        cache.shards.dictionaries().lead();
+    }
     let address = primary.as_ref().map_or(String::new(), |primary| format!("{} {}", primary.host, primary.port));
     if !cache.is_clustered() {
         cache.config.note_primary(&address);

@@ -104,6 +104,14 @@ impl Distributor {
         self.send(CoreId(0), Loaded::Library(code), 0);
     }
 
+    /// Sends an update of the compression dictionaries.
+    pub fn dictionaries(&mut self, update: &[u8]) {
+        let update = Arc::<[u8]>::from(update);
+        for core in 0..self.queues.len() {
+            self.send(CoreId(core as _), Loaded::Dictionaries(Arc::clone(&update)), update.len());
+        }
+    }
+
     fn send(&mut self, core: CoreId, loaded: Loaded, bytes: usize) {
         let (batch, batch_bytes) = &mut self.batches[core.index()];
         batch.push(loaded);

@@ -93,6 +93,8 @@ pub struct Start {
     pub replica_role: ReplicaRole,
     /// Receives the data's position in its shard's history.
     pub clustering: Option<Clustering>,
+    /// They follow the files until the load ends.
+    pub dictionaries: cache::compression::Dictionaries,
     /// Which parts of a snapshot to load.
     pub plan: LoadPlan,
     /// The loaded data's position in the primary's stream, and the database selected there; `None` if they are unknown,
@@ -253,6 +255,8 @@ impl Loader {
         if is_exact && !start.plan.skips_keys {
             start.replica_role.set_restored(start.position.clone());
         }
+        // Also on a replica, whose primary may send no dictionaries.
+        start.dictionaries.lead();
         start.plan.finish()
     }
 
@@ -371,6 +375,9 @@ impl Loader {
                     }
                 }
                 Some(FileEntry::Library(code)) => self.distributor.library(code),
+                // The SSD tier's own dictionaries are newer.
+                Some(FileEntry::Dictionaries(_)) if self.skips_keys() => {}
+                Some(FileEntry::Dictionaries(update)) => self.distributor.dictionaries(&update),
                 Some(FileEntry::Item { key, expires_at_ms, notes, value }) => {
                     let is_skipped =
                         |start: &Start| start.plan.skips(database, notes.is_on_ssd, || clock.now().unix_ms);

@@ -1,6 +1,7 @@
 //! The file with the dictionaries of the values on the SSD. With a key file, it is encrypted like a snapshot.
 //!
-//! Invariant: a dictionary is durable before any value is compressed with it.
+//! Invariant: a trained dictionary is durable before any value is compressed with it. One that arrives with a load or
+//! from the primary is written at once, but its values do not wait: a crash in between makes them misses.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};

@@ -50,7 +50,7 @@ pub use self::key_log::KeyLog;
 pub use self::outbox::{Interest, Notification, QueuedInvalidation};
 pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::ssd::{Resend, offer};
-pub use self::ssd_commands::{DEMOTION_MARK, WRAPPED_PREFIX, store_command};
+pub use self::ssd_commands::{DEMOTION_MARK, DICTIONARIES_PREFIX, WRAPPED_PREFIX, store_command};
 pub(crate) use self::unsent::UnsentKeys;
 pub use self::waiters::{ReadyKey, Waiter};
 

@@ -132,6 +132,11 @@ impl Snapshot {
         insert(&mut self.written, key, &mut self.key_set_bytes);
     }
 
+    /// Has these dictionaries precede all items.
+    pub fn include_dictionaries(&mut self, checkpoint: compression::Checkpoint) {
+        self.open.set_checkpoint(checkpoint);
+    }
+
     /// Adds RDB bytes that precede all items.
     pub fn put_first(&mut self, bytes: &[u8]) {
         self.open.push_raw(bytes);

@@ -1,4 +1,4 @@
-//! The commands that keep another server's SSD tier in step with this one's.
+//! The commands that keep another server's SSD tier and compression dictionaries in step with this one's.
 //!
 //! The replication stream and the AOF are also read by Redis and by older versions, so they carry these commands in a
 //! form that such readers can apply. Pinion unwraps them before they run.
@@ -19,6 +19,9 @@ use crate::route::SLOT_COUNT;
 pub const DEMOTION_MARK: &[u8] = b"\0pinion-demote";
 /// The start of a PING's argument that continues with an encoded command.
 pub const WRAPPED_PREFIX: &[u8] = b"pinion-ssd ";
+/// The start of a wrapped PING's argument that continues with an update of the compression dictionaries. Older versions
+/// would fail on a new command, but they run a PING.
+pub const DICTIONARIES_PREFIX: &[u8] = b"pinion-dictionaries ";
 
 /// Encodes the command that stores an item on the SSD; `None` if it is a collection without elements.
 pub fn store_command(item: &Item<'_>) -> Option<Vec<u8>> {
@@ -48,6 +51,11 @@ pub(crate) fn ban_command(ban: Ban<'_>) -> Vec<u8> {
         Ban::Tag(tag) => request(&[b"PINION", b"SSD-BAN", b"TAG", &tag]),
         Ban::Prefix(prefix) => request(&[b"PINION", b"SSD-BAN", b"PREFIX", prefix]),
     }
+}
+
+/// Encodes the command that carries an update of the compression dictionaries.
+pub(crate) fn dictionaries_command(update: &[u8]) -> Vec<u8> {
+    request(&[b"PING", &[DICTIONARIES_PREFIX, update].concat()])
 }
 
 /// Appends an encoded command in its wrapped form.

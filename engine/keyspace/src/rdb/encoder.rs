@@ -2,9 +2,10 @@
 //!
 //! Invariant: besides the current chunk, the encoder holds one listpack, whatever the size of a value.
 
+use compression::{Checkpoint, Dictionary};
 use item::Fields;
 
-use super::file::{self, Check, FLAGS_AUX, MARKS_AUX, SSD_AUX};
+use super::file::{self, Check, DICTIONARY_AUX, FLAGS_AUX, MARKS_AUX, SSD_AUX, UPDATE_AUX};
 use super::opcode;
 use super::output::{Compression, Output};
 use super::piece::{Entry, Piece};
@@ -42,13 +43,15 @@ pub struct Encoder {
     buffer: Vec<u8>,
     database: Option<usize>,
     omitted_ttls: u64,
+    /// `None` if the file carries no dictionaries.
+    dictionaries: Option<WrittenDictionaries>,
 }
 
 impl Encoder {
     /// Creates an encoder for one file.
     pub fn new(options: Options) -> Encoder {
         let compression = options.compresses.then(Compression::new);
-        Encoder { options, compression, buffer: Vec::new(), database: None, omitted_ttls: 0 }
+        Encoder { options, compression, buffer: Vec::new(), database: None, omitted_ttls: 0, dictionaries: None }
     }
 
     /// The start of the file: the header and the given AUX fields.
@@ -74,6 +77,9 @@ impl Encoder {
         let Options { field_ttls, has_tight_lengths, .. } = self.options;
         let mut writer =
             Writer { out, now_ms: piece.now_ms, is_compact: true, field_ttls, has_tight_lengths, omitted: 0 };
+        if let Some(checkpoint) = &piece.checkpoint {
+            self.dictionaries.get_or_insert_with(|| WrittenDictionaries::begin(&mut writer.out, checkpoint));
+        }
         for entry in piece.entries() {
             match entry {
                 Entry::Raw(bytes) => writer.out.raw(bytes),
@@ -83,7 +89,10 @@ impl Encoder {
                         writer.out.length(database as u64);
                     }
                     let (fields, plain) = (record.fields(), piece.decompress(record));
-                    let value = plain.as_deref().map_or(value, l1::Stored::Inline);
+                    let value = plain.as_ref().map_or(value, |(_, plain)| l1::Stored::Inline(plain));
+                    if let Some((written, (dictionary, _))) = self.dictionaries.as_mut().zip(plain.as_ref()) {
+                        written.name(&mut writer.out, dictionary);
+                    }
                     writer.value(fields.class, value, &|out, kind| {
                         if is_on_ssd {
                             file::write_aux_field(out, SSD_AUX, b"1");
@@ -116,6 +125,33 @@ impl Encoder {
         check.add(&file);
         file.extend_from_slice(&check.end());
         file
+    }
+}
+
+/// The IDs of the compression dictionaries in a file so far.
+struct WrittenDictionaries {
+    /// Those that their families use unless a key names another.
+    current: Vec<u32>,
+    others: Vec<u32>,
+}
+
+impl WrittenDictionaries {
+    fn begin(out: &mut Output<'_>, checkpoint: &Checkpoint) -> WrittenDictionaries {
+        checkpoint.updates().for_each(|update| file::write_aux_field(out, UPDATE_AUX, &update));
+        WrittenDictionaries { current: checkpoint.ids(), others: Vec::new() }
+    }
+
+    /// Writes what a reader needs to compress the next key's value with `dictionary`.
+    fn name(&mut self, out: &mut Output<'_>, dictionary: &Dictionary) {
+        let id = dictionary.id();
+        if self.current.contains(&id) {
+            return;
+        }
+        if !self.others.contains(&id) {
+            self.others.push(id);
+            file::write_aux_field(out, UPDATE_AUX, &dictionary.to_update());
+        }
+        file::write_aux_field(out, DICTIONARY_AUX, id.to_string().as_bytes());
     }
 }
 

@@ -27,6 +27,10 @@ pub(super) const FLAGS_AUX: &[u8] = b"mc-flags";
 pub(super) const MARKS_AUX: &[u8] = b"pinion-marks";
 /// The AUX field that says that the next key was on the SSD tier, not in memory.
 pub(super) const SSD_AUX: &[u8] = b"pinion-ssd";
+/// The AUX field with an update of the compression dictionaries.
+pub(super) const UPDATE_AUX: &[u8] = b"pinion-dictionaries";
+/// The AUX field with the ID of the next key's dictionary, if that is not its family's.
+pub(super) const DICTIONARY_AUX: &[u8] = b"pinion-dict";
 
 /// The AUX fields that belong to one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +41,8 @@ pub struct KeyAux {
     pub marks: Vec<u8>,
     /// The key was on the SSD tier, not in memory.
     pub is_on_ssd: bool,
+    /// The ID of the dictionary that the value was compressed with, if that is not its family's.
+    pub dictionary: Option<u32>,
 }
 
 /// Appends AUX fields. They may precede any key.

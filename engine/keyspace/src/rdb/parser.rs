@@ -11,7 +11,7 @@ use std::io::{self, Read};
 
 use item::Marks;
 
-use super::file::{FLAGS_AUX, FORMAT, FORMAT_AUX, KeyAux, MARKS_AUX, SSD_AUX};
+use super::file::{DICTIONARY_AUX, FLAGS_AUX, FORMAT, FORMAT_AUX, KeyAux, MARKS_AUX, SSD_AUX, UPDATE_AUX};
 use super::input::{Chunks, Input};
 use super::{kind, opcode};
 
@@ -22,6 +22,8 @@ pub enum FileEntry {
     Database(u64),
     /// The source code of a function library.
     Library(Vec<u8>),
+    /// An update of the compression dictionaries, for the keys that follow.
+    Dictionaries(Vec<u8>),
     /// A key with its encoded value, ready for `Decoder`.
     Item {
         /// The key.
@@ -207,7 +209,10 @@ impl<R: Read> FileParser<R> {
                     let at_ms = i64::from_le_bytes(self.input.array()?);
                     expires_at_ms = expiry(at_ms, at_ms == -1);
                 }
-                opcode::AUX => self.read_aux_field(&mut notes)?,
+                opcode::AUX => match (self.input.string()?, self.input.string()?) {
+                    (name, update) if name == UPDATE_AUX => return Ok(Some(FileEntry::Dictionaries(update))),
+                    (name, value) => self.note_aux_field(name, value, &mut notes)?,
+                },
                 opcode::SIZES => self.input.lengths(2)?,
                 opcode::IDLE => self.input.lengths(1)?,
                 opcode::FREQUENCY => _ = self.input.byte()?,
@@ -235,12 +240,12 @@ impl<R: Read> FileParser<R> {
         }
     }
 
-    /// Reads an AUX field of the next key or of the file.
-    fn read_aux_field(&mut self, of_key: &mut KeyAux) -> Result<(), FileError> {
-        let (name, value) = (self.input.string()?, self.input.string()?);
+    /// Keeps an AUX field of the next key or of the file.
+    fn note_aux_field(&mut self, name: Vec<u8>, value: Vec<u8>, of_key: &mut KeyAux) -> Result<(), FileError> {
         match &name[..] {
             FLAGS_AUX => of_key.flags = parse(&value).ok_or(FileError::UnknownAux("mc-flags"))?,
             SSD_AUX => of_key.is_on_ssd = true,
+            DICTIONARY_AUX => of_key.dictionary = parse(&value),
             MARKS_AUX if Marks::is_known(&value) => of_key.marks = value,
             MARKS_AUX => return Err(FileError::UnknownAux("pinion-marks")),
             _ if name == FORMAT_AUX.as_bytes() && parse::<u32>(&value).is_none_or(|version| version > FORMAT) => {

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use compression::{Dictionaries, Dictionary};
+use compression::{Checkpoint, Dictionaries, Dictionary};
 use item::Record;
 use l1::{Object, Stored};
 
@@ -44,6 +44,8 @@ pub struct Piece {
     shared: Vec<Shared>,
     /// Those of the compressed records, which the encoder decompresses.
     dictionaries: Vec<Arc<Dictionary>>,
+    /// In the first piece of each core, if compression is on: the dictionaries at the start of the snapshot.
+    pub(super) checkpoint: Option<Checkpoint>,
     shared_weight: usize,
     /// The size of the collections that only this piece keeps alive.
     dropped_bytes: usize,
@@ -88,6 +90,12 @@ impl Piece {
     /// Drops the shared values and returns the buffer for the core to reuse.
     pub fn into_buffer(self) -> Vec<u8> {
         self.bytes
+    }
+
+    /// Has the file start with these dictionaries, even if it gets no item.
+    pub(crate) fn set_checkpoint(&mut self, checkpoint: Checkpoint) {
+        self.checkpoint = Some(checkpoint);
+        self.shared_weight += 1;
     }
 
     /// Adds bytes that are in RDB format already.
@@ -146,9 +154,9 @@ impl Piece {
         }
     }
 
-    /// The plain value of a record, if that is compressed.
-    pub(super) fn decompress(&self, record: Record<'_>) -> Option<Vec<u8>> {
-        let plain = || self.dictionaries.iter().find_map(|it| it.decompress(record.value()));
+    /// The dictionary and the plain value of a record, if that is compressed.
+    pub(super) fn decompress(&self, record: Record<'_>) -> Option<(&Dictionary, Vec<u8>)> {
+        let plain = || self.dictionaries.iter().find_map(|it| Some((&**it, it.decompress(record.value())?)));
         record.is_compressed().then(|| plain().expect("its store or tier has held the dictionary"))
     }
 

@@ -1,9 +1,11 @@
-//! Compression on one core: its settings, its background work, and the values that come back from the SSD.
+//! Compression on one core: its settings, its background work, updates of the dictionaries, and the values that
+//! come back from the SSD.
 
 use compression::{Decompressor, Dictionaries, Options};
 use l1::CompressionStats;
 
 use super::Shards;
+use crate::changes::ssd_commands;
 
 /// The work of one call, in bytes of values: tens of microseconds.
 const SLICE_BYTES: usize = 4096;
@@ -49,6 +51,42 @@ impl Shards {
         }
     }
 
+    /// Applies an update of the dictionaries from a snapshot, the AOF or the primary.
+    pub fn follow_dictionaries(&mut self, update: &[u8]) {
+        let named = self.dictionaries().follow(update);
+        self.named_dictionaries
+            .extend(named.filter(|new| self.named_dictionaries.iter().all(|it| it.id() != new.id())));
+        self.refresh_compression();
+    }
+
+    /// Has the shard of `key` compress with a dictionary of the current load, until a call with `None`.
+    pub fn choose_dictionary(&mut self, key: &[u8], id: Option<u32>) {
+        let dictionary = self.named_dictionaries.iter().find(|it| Some(it.id()) == id).cloned();
+        let slot = self.routing.place(key).slot;
+        let holder = self.holder_mut(slot);
+        let shard = holder.index_of(slot);
+        holder.shards[shard].store.choose_dictionary(dictionary);
+    }
+
+    /// True if compression is on, or has been.
+    #[inline]
+    pub fn has_compression(&self) -> bool {
+        self.has_compression
+    }
+
+    /// Ends what a load has begun, and propagates one update of the dictionaries if `may_write` is set. Returns true
+    /// if more may be due. Do not call it during a load.
+    pub fn share_dictionaries(&mut self, may_write: bool) -> bool {
+        self.named_dictionaries.clear();
+        if !self.is_replica && self.dictionaries().is_following() {
+            self.dictionaries().lead();
+        }
+        let may_write = may_write && self.observers.is_journaled();
+        let Some(update) = may_write.then(|| self.dictionaries().next_update()).flatten() else { return false };
+        self.observers.journal_ssd_command(None, &ssd_commands::dictionaries_command(&update));
+        true
+    }
+
     /// Drops the dictionaries if a flush has left no value. The SSD is known to be empty only if `is_flushall` is set.
     pub(super) fn flush_dictionaries(&mut self, is_flushall: bool) {
         let mut is_empty = self.holds_all_cores();
@@ -58,6 +96,7 @@ impl Shards {
         });
         if is_empty {
             self.dictionaries().flush();
+            self.for_each_held(|it| it.named_dictionaries.clear());
             self.for_each_held(|it| it.observers.tiers.iter_mut().for_each(|tier| tier.release_dictionaries()));
             self.refresh_compression();
         }
@@ -87,7 +126,12 @@ impl Shards {
     pub fn awaits_compression(&self) -> bool {
         self.has_compression
             && self.memory.charged_bytes() > self.memory.even_usable_bytes() / 2
-            && (self.dictionaries().is_training_due() || self.shards.iter().any(|it| it.store.is_compressing()))
+            && (self.dictionaries().is_training_due() || self.is_compressing())
+    }
+
+    /// True while plain values on this core wait to be compressed.
+    pub fn is_compressing(&self) -> bool {
+        self.shards.iter().any(|it| it.store.is_compressing())
     }
 
     /// The compressed values in this core's memory.

@@ -63,7 +63,7 @@ impl Shards {
             || self.memory.is_adjusting()
             || self.memory.wants_feedback()
             || self.memory.removed_bytes()[0] > 0
-            || self.has_compression && self.shards.iter().any(|shard| shard.store().is_compressing())
+            || self.has_compression && self.is_compressing()
             || self.sampler.wants_values() && self.key_count() > 0
     }
 

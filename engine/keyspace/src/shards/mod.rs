@@ -94,6 +94,8 @@ pub struct Shards {
     decompressor: compression::Decompressor,
     /// Compression is on, or has been.
     has_compression: bool,
+    /// The dictionaries that the keys of the current load may name.
+    named_dictionaries: Vec<std::sync::Arc<compression::Dictionary>>,
     /// Banned items may be in memory on this core or a borrowed one, so reads take the slow path. Also set while
     /// `substitutes` is in use, which needs the same path.
     has_bans: bool,
@@ -216,6 +218,7 @@ impl Shards {
             incomplete_scans: 0,
             decompressor: Default::default(),
             has_compression: false,
+            named_dictionaries: Vec::new(),
             has_bans: false,
             sampler: Default::default(),
             substitutes: hashbrown::HashMap::new(),

@@ -45,12 +45,14 @@ impl Shards {
     pub fn begin_snapshot_of(&mut self, number: u64, first: Vec<u8>, ssd: SsdPart) {
         // A replica keeps expired items until its primary deletes them, since the primary may still rename them.
         let now_ms = if self.is_replica { 0 } else { self.now_ms };
+        let checkpoint = self.dictionaries().checkpoint();
         self.for_each_held(|shards| {
             shards.end_snapshot();
             shards.shards.iter_mut().for_each(|shard| shard.store.begin_rescue());
             let value_bytes_max = (shards.memory.limit() / DROPPED_DIVISOR) as usize;
             let mut snapshot = Snapshot::new(number, now_ms, &shards.databases, value_bytes_max);
             snapshot.dictionaries = shards.dictionaries().clone();
+            checkpoint.iter().for_each(|it| snapshot.include_dictionaries(it.clone()));
             if shards.has_bans {
                 snapshot.bans = shards.observers.fences.iter().map(|fences| fences.bans.clone()).collect();
             }

@@ -31,8 +31,9 @@ pub enum CoreMessage {
     ClearForFullSync(Sender<SlotOwners>, u64),
     /// Delete all data to reload it from the AOF. If the AOF is incomplete, the data is kept and the reply is `None`.
     ClearForReload(Sender<Option<AofReload>>),
-    /// The AOF has been replayed. The reply confirms that writes are journaled from now on.
-    EndReplay(Sender<()>),
+    /// The AOF has been replayed. The reply is true if writes are journaled from now on. It is false while values
+    /// are still being compressed, and the request must then be repeated.
+    EndReplay(Sender<bool>),
     /// Load this core's part of a snapshot.
     Load(Box<SnapshotInput>),
     /// The result of `Connect::connect`. The core takes ownership of the socket.

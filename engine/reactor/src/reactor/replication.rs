@@ -98,7 +98,7 @@ pub struct Replication {
     /// The channel to the replication thread.
     pub sink: Option<Box<dyn ReplicationSink>>,
     pub(super) set_primary: Option<Option<Primary>>,
-    pub(super) end_replay: Option<Sender<()>>,
+    pub(super) end_replay: Option<Sender<bool>>,
     pub(super) clear_for_full_sync: Option<(Sender<SlotOwners>, u64)>,
     pub(super) clear_for_reload: Option<Sender<Option<AofReload>>>,
 }
@@ -166,8 +166,11 @@ impl Replication {
     pub(super) fn apply_load_requests(&mut self, cache: &mut Cache) {
         // Errors from `reply.send` are ignored: they mean that the requesting thread has given up.
         if let Some(reply) = self.end_replay.take() {
-            cache.end_replay();
-            let _ = reply.send(());
+            let may_end = !cache.awaits_compression();
+            if may_end {
+                cache.end_replay();
+            }
+            let _ = reply.send(may_end);
         }
         if let Some((reply, revision)) = self.clear_for_full_sync.take()
             && cache.replica_role.is_current(revision)

@@ -323,8 +323,9 @@ fn read(
                 distributor.item(database as usize, key, expires_at_ms, notes, value);
             }
             (Some(FileEntry::Library(code)), Some(distributor)) => distributor.library(code),
+            (Some(FileEntry::Dictionaries(update)), Some(distributor)) => distributor.dictionaries(&update),
             (Some(FileEntry::Module { .. }), _) => return Err(bad("has a module value".to_owned())),
-            (Some(FileEntry::Item { .. } | FileEntry::Library(_)), _) => {}
+            (Some(FileEntry::Item { .. } | FileEntry::Library(_) | FileEntry::Dictionaries(_)), _) => {}
         }
     }
 }

@@ -480,6 +480,7 @@ fn open_files(
         files: files.clone(),
         replica_role: common.replica_role.clone(),
         clustering: common.clustering.clone(),
+        dictionaries: common.dictionaries.clone(),
         plan,
         position: None,
     };

@@ -12,15 +12,16 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 
 pub async fn run(environment: Environment, dictionaries: Dictionaries, storage: Option<Arc<Storage>>) {
     dictionaries.watch(environment.waker());
-    let mut flush_count = 0;
+    let mut file_version = 0;
     loop {
-        environment.until(|| dictionaries.is_on() || dictionaries.flush_count() != flush_count).await;
-        let before = std::mem::replace(&mut flush_count, dictionaries.flush_count());
-        if let Some(storage) = storage.clone().filter(|_| before != flush_count) {
-            let warn = |why: String| tracing::warn!("the dictionaries of flushed values stay on the SSD: {why}");
+        environment.until(|| dictionaries.is_on() || dictionaries.file_version() != file_version).await;
+        let before = std::mem::replace(&mut file_version, dictionaries.file_version());
+        if let Some(storage) = storage.clone().filter(|_| before != file_version) {
+            let warn = |why: String| tracing::warn!("the compression dictionaries on the SSD are out of date: {why}");
             environment.run_job(move || storage.save_dictionaries().unwrap_or_else(warn)).await;
         }
-        let _ = tokio::time::timeout(POLL_EVERY, environment.until(|| dictionaries.is_training_due())).await;
+        let is_due = || dictionaries.is_training_due() || dictionaries.file_version() != file_version;
+        let _ = tokio::time::timeout(POLL_EVERY, environment.until(is_due)).await;
         while let Some(samples) = dictionaries.take_samples() {
             let (dictionaries, storage) = (dictionaries.clone(), storage.clone());
             environment.run_job(move || train(&dictionaries, &samples, storage.as_deref())).await;

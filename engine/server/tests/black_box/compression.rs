@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 
 use redis::{Commands, Connection};
@@ -95,25 +96,176 @@ fn more_data_than_memory_fits_again_after_a_restart_and_on_a_replica() {
     assert!([&mut client, &mut replica.client()].into_iter().all(|client| run(client, "DEBUG DIGEST") == digest));
 }
 
-/// Stores `count` copies of an 8,000-byte page that compresses only with a dictionary for its `style`.
-fn store_pages(client: &mut Connection, style: u64, count: usize) {
+/// Bytes that compress only with a dictionary for their `style`.
+fn noise(style: usize, bytes: usize) -> Vec<u8> {
     let word = |at| BuildHasherDefault::<DefaultHasher>::new().hash_one((style, at)).to_le_bytes();
-    let page = Vec::from_iter((0..1000).flat_map(word));
-    (0..count).for_each(|key| client.set(format!("c:{style}:{key}"), &page).unwrap());
+    Vec::from_iter((0..bytes / 8).flat_map(word))
+}
+
+fn store(client: &mut Connection, prefix: &str, keys: Range<usize>, value: impl Fn(usize) -> Vec<u8>) {
+    let mut pipeline = redis::pipe();
+    keys.for_each(|key| _ = pipeline.set(format!("{prefix}{key}"), value(key)).ignore());
+    pipeline.exec(client).unwrap();
+}
+
+/// The number of compressed values, and the bytes that they save beyond the size of the dictionaries.
+fn savings(client: &mut Connection) -> [usize; 2] {
+    let [keys, plain, stored, dictionaries] = ["keys", "plain_bytes", "stored_bytes", "dictionary_bytes"]
+        .map(|name| count(client, &format!("compression_{name}")));
+    [keys, plain.saturating_sub(stored + dictionaries)]
+}
+
+/// Checks that each kind of copy of what `write` stores is compressed as well as the original.
+fn check_copies(threads: &str, write: fn(&mut Connection)) {
+    let flags = [&ON[..], &["--threads", threads, "--maxmemory-policy", "noeviction"]].concat();
+    let from_snapshot = [&flags[..], &["--save", "9999 1"]].concat();
+    let from_aof = [&flags[..], &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]].concat();
+    let dir = tempfile::tempdir().unwrap();
+    let (primary, mut client) = Server::start_in(dir.path(), &from_aof);
+    let address = format!("127.0.0.1 {}", primary.port);
+    let start_replica = || {
+        let replica = Server::start(&[&flags[..], &["--replicaof", &address]].concat());
+        wait_for_field(&mut replica.client(), "master_link_status", "up");
+        replica
+    };
+    let follower = start_replica();
+    write(&mut client);
+    let (original, key_count) = (savings(&mut client), run(&mut client, "DBSIZE"));
+    let digest = run(&mut client, "DEBUG DIGEST");
+    let check = |copy: &str, client: &mut Connection| {
+        wait_until(format!("{copy} saves as much as {original:?}"), || {
+            let mut pairs = savings(client).into_iter().zip(original);
+            pairs.all(|(copy, original)| copy >= original - original / 50) && run(client, "DBSIZE") == key_count
+        });
+        assert_eq!(run(client, "DEBUG DIGEST"), digest, "{copy}");
+    };
+    check("a full sync", &mut start_replica().client());
+    check("the replication stream", &mut follower.client());
+    assert_eq!(run(&mut client, "SAVE"), "ok");
+    drop(follower);
+    primary.stop();
+    for (copy, flags) in [("the AOF", from_aof), ("the snapshot", from_snapshot)] {
+        let (server, mut client) = Server::start_in(dir.path(), &flags);
+        check(copy, &mut client);
+        assert_eq!(run(&mut client, "SET new value"), "ok", "{copy}");
+        drop(server);
+    }
+}
+
+/// The first families take all room for dictionaries. The later ones are larger, so a load would train on them first.
+fn write_many_families(client: &mut Connection) {
+    let (mut letters, mut key_count) = ('a'..='z', 0);
+    for (style, letter) in letters.by_ref().enumerate() {
+        let page = noise(style, 1000);
+        // A family has to compete with the others for its samples to be taken.
+        wait_until("the family has a dictionary", || {
+            store(client, &format!("{letter}:"), key_count..key_count + 50, |_| page.clone());
+            key_count += 50;
+            count(client, "compression_dictionaries") > style
+        });
+        wait_for_field(client, "compression_keys", &key_count.to_string());
+        // A dictionary takes up to 300 KB.
+        if count(client, "compression_dictionary_bytes") + 300_000 > (64 << 20) / 32 {
+            break;
+        }
+    }
+    for (style, letter) in (100..108).zip(letters) {
+        let value = |key| [noise(style, 4000), noise(style * 1000 + key, 4000)].concat();
+        store(client, &format!("{letter}:"), 0..150, value);
+    }
+    assert!(count(client, "compression_keys") < key_count + 700, "several families have no dictionary");
+}
+
+/// One family changes its style, and keeps the values of its first dictionary. No dictionary can hold both styles.
+fn write_two_generations(client: &mut Connection) {
+    let [old, new] = [1, 2].map(|style| noise(style, 24_000));
+    let page = |style: &[u8], key: usize| style[key % 3 * 8000..][..8000].to_vec();
+    store(client, "c:old", 0..100, |key| page(&old, key));
+    wait_for_field(client, "compression_keys", "100");
+    store(client, "c:old", 100..1000, |key| page(&old, key));
+    store(client, "c:new", 0..200, |key| page(&new, key));
+    wait_until("the dictionary is replaced", || {
+        store(client, "c:temporary", 0..100, |key| page(&new, key));
+        let _: () = client.del(Vec::from_iter((0..100).map(|key| format!("c:temporary{key}")))).unwrap();
+        count(client, "compression_dictionaries") > 1
+    });
+    store(client, "c:new", 200..500, |key| page(&new, key));
+    wait_for_field(client, "compression_keys", "1500");
 }
 
 #[test]
-fn data_that_fits_only_with_replaced_dictionaries_is_warned_about() {
-    let mut server = Server::start(&[&ON[..], &["--threads", "1"]].concat());
-    let client = &mut server.client();
-    store_pages(client, 1, 100);
-    wait_for_field(client, "compression_keys", "100");
-    store_pages(client, 1, 6000);
-    wait_until("the dictionary is replaced", || {
-        store_pages(client, 2, 500);
-        count(client, "compression_dictionaries") > 1
-    });
-    server.log_line("the data may not fit after a restart");
+fn copies_fit_with_more_families_than_dictionaries_on_one_core() {
+    check_copies("1", write_many_families);
+}
+
+#[test]
+fn copies_fit_with_more_families_than_dictionaries_on_four_cores() {
+    check_copies("4", write_many_families);
+}
+
+#[test]
+fn copies_fit_with_replaced_dictionaries() {
+    check_copies("4", write_two_generations);
+}
+
+#[test]
+fn a_restarted_server_and_a_promoted_replica_train_again() {
+    let (dir, flags) = (tempfile::tempdir().unwrap(), [&ON[..], &["--save", "9999 1"]].concat());
+    let (server, mut client) = Server::start_in(dir.path(), &flags);
+    fill(&mut client, 200);
+    server.stop();
+    let (server, client) = Server::start_in(dir.path(), &flags);
+    let replica = Server::start(&[&ON[..], &["--replicaof", &format!("127.0.0.1 {}", server.port)]].concat());
+    wait_for_field(&mut replica.client(), "master_link_status", "up");
+    assert_eq!(run(&mut replica.client(), "REPLICAOF NO ONE"), "ok");
+    for mut client in [client, replica.client()] {
+        // A client cannot send updates, such as this one that stops the training.
+        let update = "pinion-dictionaries \0";
+        assert_eq!(redis::cmd("PING").arg(update).query::<String>(&mut client).unwrap(), update);
+        store(&mut client, "d:", 0..100, |_| noise(1, 8000));
+        wait_for_field(&mut client, "compression_keys", "300");
+    }
+}
+
+#[test]
+fn a_snapshot_has_dictionaries_only_with_compression_and_encrypts_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let keys = dir.path().join("keys");
+    fs::write(&keys, "ab".repeat(32)).unwrap();
+    fs::set_permissions(&keys, PermissionsExt::from_mode(0o600)).unwrap();
+    let encrypted = ["--save-key-file", path_text(&keys)];
+    for (flags, command, is_readable) in [
+        (&[][..], "PING", true),
+        (&encrypted, "PING", false),
+        (&[], "CONFIG SET compression no", false),
+        (&[], "FLUSHALL", false),
+    ] {
+        let (_server, mut client) =
+            Server::start_in(dir.path(), &[&ON[..], &["--rdbcompression", "no"], flags].concat());
+        let _: () = client.set("other", 1).unwrap();
+        fill(&mut client, 200);
+        let _: () = client.del(Vec::from_iter((0..200).map(|key| format!("c:{key}")))).unwrap();
+        run(&mut client, command);
+        assert_eq!(run(&mut client, "SAVE"), "ok");
+        let file = fs::read(dir.path().join("dump.rdb")).unwrap();
+        assert_eq!(file.windows(8).any(|it| it == b"customer"), is_readable, "{flags:?} {command}");
+        fs::remove_file(dir.path().join("dump.rdb")).unwrap();
+    }
+}
+
+#[test]
+fn the_ssd_of_a_replica_keeps_the_dictionaries_of_its_primary() {
+    let (primary, dir) = (Server::start(&ON), tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
+    fill(&mut primary.client(), 200);
+    let (path, address) = (path_text(dir.path()), format!("127.0.0.1 {}", primary.port));
+    let flags = [&ON[..], &["--l2-path", path, "--l2-index-path", path, "--l2-size", "256mb"]].concat();
+    let (replica, mut client) = Server::start_in(dir.path(), &[&flags[..], &["--replicaof", &address]].concat());
+    wait_for_field(&mut client, "master_link_status", "up");
+    assert_eq!(run(&mut client, "REPLICAOF NO ONE"), "ok");
+    wait_until("the file is written", || dir.path().join("dictionaries").exists());
+    replica.stop();
+    let (_server, mut client) = Server::start_in(dir.path(), &flags);
+    (0..200).for_each(|key| wait_until("it is read", || client.get(format!("c:{key}")).ok() == Some(value(key))));
 }
 
 #[test]

@@ -30,8 +30,6 @@ pub struct CompressionStats {
     pub plain_bytes: u64,
     /// Their size in memory.
     pub stored_bytes: u64,
-    /// The plain size of those whose dictionary has been replaced. A load may compress them less.
-    pub outdated_bytes: u64,
 }
 
 impl CompressionStats {
@@ -40,7 +38,6 @@ impl CompressionStats {
         self.keys += more.keys;
         self.plain_bytes += more.plain_bytes;
         self.stored_bytes += more.stored_bytes;
-        self.outdated_bytes += more.outdated_bytes;
     }
 }
 
@@ -124,11 +121,6 @@ impl Codec {
         add(&mut self.stats.keys, 1);
         add(&mut self.stats.stored_bytes, compressed.len());
         add(&mut self.stats.plain_bytes, plain_bytes);
-    }
-
-    pub fn report(&self) -> CompressionStats {
-        let outdated = self.held.iter().filter(|(it, _)| self.compressor.is_replaced(it));
-        CompressionStats { outdated_bytes: outdated.map(|(_, bytes)| bytes).sum(), ..self.stats }
     }
 
     pub fn drop_unused_dictionaries(&mut self) {

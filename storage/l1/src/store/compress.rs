@@ -8,7 +8,9 @@
 //! Invariant: a rewrite is no change. It keeps the item's fields, its queue and its access count. Only a hot
 //! key loses one of a full count, when it is stored plain or gets a second chance. Its next use restores that.
 
-use compression::{Dictionaries, VALUE_BYTES};
+use std::sync::Arc;
+
+use compression::{Dictionaries, Dictionary, VALUE_BYTES};
 use item::{Class, Draft, Key, KeyPlace, Keyspace, Record};
 
 use super::codec::{Codec, CompressionStats, HotKey, Sweep};
@@ -61,9 +63,16 @@ impl Store {
         }
     }
 
+    /// Has the following writes use this dictionary instead of their family's, until a call with `None`.
+    pub fn choose_dictionary(&mut self, dictionary: Option<Arc<Dictionary>>) {
+        if let Some(codec) = &mut self.codec {
+            codec.compressor.chosen = dictionary;
+        }
+    }
+
     /// The compressed values.
     pub fn compression_stats(&self) -> CompressionStats {
-        self.codec.as_ref().map(|codec| codec.report()).unwrap_or_default()
+        self.codec.as_ref().map(|codec| codec.stats).unwrap_or_default()
     }
 
     /// True while plain values wait to be compressed.
@@ -136,7 +145,8 @@ impl Store {
         {
             return None;
         }
-        if memory.operation_bytes() > OPERATION_BYTES_MAX && codec.postponed.len() < POSTPONED_SEGMENTS_MAX {
+        let may_postpone = memory.operation_bytes() > OPERATION_BYTES_MAX && codec.compressor.chosen.is_none();
+        if may_postpone && codec.postponed.len() < POSTPONED_SEGMENTS_MAX {
             return Some(self.put_for_later(memory, draft, found));
         }
         codec.release();
@@ -211,9 +221,9 @@ impl Store {
             return Some(length);
         }
         let is_wanted = has_dictionary && !codec.is_hot(key.keyspace, old.hash_high());
-        let is_compressed = is_wanted
-            && codec.compressor.compress(key.bytes, value, &mut codec.buffer)
-            && codec.buffer.len() <= memory.segment_bytes() / SEGMENT_DIVISOR;
+        let dictionary =
+            is_wanted.then(|| codec.compressor.compress_stored(key.bytes, value, &mut codec.buffer)).flatten();
+        let is_compressed = dictionary.is_some() && codec.buffer.len() <= memory.segment_bytes() / SEGMENT_DIVISOR;
         // A read must not take the last room for writes.
         let may_grow = || memory.fits_after_eviction(Growth { bytes: length as u64, is_backlog: true }, 0);
         let record = match is_compressed {

@@ -44,7 +44,13 @@ pub(crate) fn ping(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
             reply.bulk(call.args_from(1).first().map_or(b"", |text| text.bytes()));
         }
         [] => reply.simple("PONG"),
-        [text] => reply.bulk(text.bytes()),
+        [text] => match text.bytes().strip_prefix(keyspace::DICTIONARIES_PREFIX) {
+            Some(update) if cache.is_replicated(call) => {
+                cache.shards.follow_dictionaries(update);
+                reply.simple("PONG");
+            }
+            _ => reply.bulk(text.bytes()),
+        },
         _ => return Err(CommandError::arity(call.command)),
     }
     Ok(())

@@ -36,6 +36,8 @@ const FORWARD_BYTES: usize = 64 * 1024;
 const SSD_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The cores report once per millisecond that their SSD is behind.
 const SSD_REPORT_DELAY: Duration = Duration::from_millis(2);
+/// How often the cores are asked again to end the replay while they compress its values.
+const COMPRESSION_POLL_EVERY: Duration = Duration::from_millis(20);
 /// How often the progress is logged.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
@@ -274,10 +276,16 @@ impl Replay {
         // A primary would evict what still waits for the SSD, which then refuses it.
         self.environment.sleep(SSD_REPORT_DELAY);
         self.wait_for_ssd();
-        let (answer, settled) = mpsc::channel();
-        self.post.send(CoreMessage::EndReplay(answer));
-        // An error means that the cores have stopped.
-        let _ = self.environment.receive(&settled, FOREVER);
+        // No more values arrive, so the cores run out of values to compress.
+        loop {
+            let (answer, has_ended) = mpsc::channel();
+            self.post.send(CoreMessage::EndReplay(answer));
+            // An error means that the cores have stopped.
+            if self.environment.receive(&has_ended, FOREVER) != Ok(false) {
+                return;
+            }
+            self.environment.sleep(COMPRESSION_POLL_EVERY);
+        }
     }
 }
 

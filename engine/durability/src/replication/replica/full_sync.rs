@@ -222,6 +222,7 @@ impl ReplicaLink {
             match part {
                 FileEntry::Database(number) => database = number as usize,
                 FileEntry::Library(code) => distributor.library(code),
+                FileEntry::Dictionaries(update) => distributor.dictionaries(&update),
                 FileEntry::Item { key, expires_at_ms, notes, value } => {
                     distributor.item(database, key, expires_at_ms, notes, value);
                 }

@@ -31,6 +31,8 @@ pub enum Loaded {
     Chunk(Vec<u8>),
     /// The source code of a function library.
     Library(Vec<u8>),
+    /// An update of the compression dictionaries. Every core gets it before the keys that need it.
+    Dictionaries(Arc<[u8]>),
 }
 
 /// The result of a load, summed over all cores.
@@ -160,6 +162,10 @@ impl SnapshotInput {
     fn store(&mut self, cache: &mut Cache, loaded: Loaded) -> Result<(), String> {
         let (database, key, expires_at_ms, notes, value) = match loaded {
             Loaded::Library(code) => return cache::load_functions(cache, &code).map(drop),
+            Loaded::Dictionaries(update) => {
+                cache.shards.follow_dictionaries(&update);
+                return Ok(());
+            }
             Loaded::Chunk(chunk) => {
                 cache.load_chunk(&mut self.partial, &chunk);
                 return Ok(());

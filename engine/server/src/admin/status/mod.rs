@@ -39,8 +39,6 @@ const SAMPLE_EVERY_US: u64 = 1_000_000;
 /// A sample that is later than this delays the following ones.
 const LATE_US_MAX: u64 = 5_000;
 const SETTLED_US: u64 = 1_500_000;
-/// Values with replaced dictionaries are negligible while their plain size is below `maxmemory` divided by this.
-const OUTDATED_DIVISOR: u64 = 32;
 
 /// One sample.
 #[derive(Default)]
@@ -88,14 +86,13 @@ pub struct Sampler {
     doctor: Doctor,
     /// The warnings about the settings that have been logged, and still apply.
     risks: Vec<&'static str>,
-    has_warned_of_reload: bool,
 }
 
 impl Sampler {
     /// Creates a sampler that writes to `samples`.
     pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Sampler {
         let (rates, commands, links, disk, doctor, risks) = Default::default();
-        Sampler { cores, samples, process, rates, commands, links, disk, doctor, risks, has_warned_of_reload: false }
+        Sampler { cores, samples, process, rates, commands, links, disk, doctor, risks }
     }
 
     /// Samples until the thread ends.
@@ -151,7 +148,6 @@ impl Sampler {
             })),
         };
         drop(settings);
-        self.has_warned_of_reload = self.has_warned_of_reload || warn_of_reload(&report, &memory);
         let item_bytes = report.usage.small_bytes + report.usage.main_bytes + memory.keys * INDEX_BYTES_PER_ITEM;
         samples.overhead.bytes = overhead_bytes + report.usage.charged_bytes.saturating_sub(item_bytes);
         // The cores learn the size of the process only after their first tick.
@@ -274,17 +270,4 @@ impl Sampler {
             warmed_keys: stats.warmed_keys,
         })
     }
-}
-
-/// Warns if the data may fit only thanks to replaced dictionaries, which a load cannot rebuild. Returns true if it did.
-fn warn_of_reload(report: &Report, memory: &Memory) -> bool {
-    let free_bytes = memory.effective_limit_bytes.saturating_sub(memory.used_bytes);
-    let applies = report.compression.outdated_bytes > free_bytes.max(memory.limit_bytes / OUTDATED_DIVISOR);
-    if applies {
-        tracing::warn!(
-            "the data may not fit after a restart, a restore or a full sync, because many values use older \
-             compression dictionaries, which snapshots omit; to keep all keys, load them with a higher maxmemory"
-        );
-    }
-    applies
 }
