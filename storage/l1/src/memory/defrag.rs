@@ -7,6 +7,8 @@
 
 /// A pass begins once the excess has risen by the limit divided by this.
 const RISE_DIVISOR: i64 = 32;
+/// The same where a lower limit refuses writes. The gaps of deleted values would otherwise cancel the room they make.
+const REFUSING_RISE_DIVISOR: i64 = 128;
 /// Readings lag behind, so this many new ones after a pass may not show its result.
 const LATE_READINGS: u32 = 3;
 
@@ -31,6 +33,8 @@ pub(crate) struct Defrag {
     pub position: Option<Position>,
     /// When values were last moved, in Unix milliseconds.
     pub moved_ms: u64,
+    /// Writes are refused at the limit, since nothing is evicted.
+    pub refuses_writes: bool,
     /// The lowest excess since the last pass began. Gaps that appear behind a pass count towards the next.
     lowest: Option<i64>,
     /// The estimate and the resident memory from before the pass, and the readings for which they still count.
@@ -49,7 +53,8 @@ impl Defrag {
             let lasting = reading.excess.min(last.excess);
             let level = reading.excess.max(estimate);
             let lowest = *self.lowest.insert(self.lowest.unwrap_or(level).min(level));
-            if !has_heap || reading.resident < limit / 8 * 7 || lasting.saturating_sub(lowest) < limit / RISE_DIVISOR {
+            let rise_min = limit / if self.refuses_writes { REFUSING_RISE_DIVISOR } else { RISE_DIVISOR };
+            if !has_heap || reading.resident < limit / 8 * 7 || lasting.saturating_sub(lowest) < rise_min {
                 return reading.excess;
             }
             self.before = Reading { excess: estimate, resident: last.resident.min(second_last.resident) };
@@ -85,6 +90,12 @@ mod tests {
         ] {
             assert_eq!(feed(&mut Defrag::default(), has_heap, &readings), expected, "{readings:?}");
         }
+    }
+
+    #[test]
+    fn a_smaller_rise_starts_a_pass_where_writes_are_refused() {
+        let mut defrag = Defrag { refuses_writes: true, ..Defrag::default() };
+        assert_eq!(feed(&mut defrag, true, &[(10, 320), (13, 320), (13, 320)]), (10, true));
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //! buffers, and the allocator's waste.
 //!
 //! Single readings are noisy, and a command's temporary memory must not evict the cache, so the estimate is a moving
-//! average of what two readings in a row have found. It skips ahead when waiting would break the limit.
+//! average of what two readings in a row have found. It skips ahead when waiting would break the limit. It
+//! also does without eviction, where data that was admitted meanwhile would stay, and block later writes.
 
 /// The weight of a new reading in the moving average.
 const WEIGHT: f64 = 0.125;
@@ -21,15 +22,15 @@ pub(super) struct Excess {
 }
 
 impl Excess {
-    /// Adds a reading. `is_over_limit` says whether resident memory exceeds the limit.
-    pub(super) fn add_reading(&mut self, bytes: i64, is_over_limit: bool) {
+    /// Adds a reading. With `is_urgent`, a lasting rise counts in full at once.
+    pub(super) fn add_reading(&mut self, bytes: i64, is_urgent: bool) {
         let bytes = bytes as f64;
         let lasting_bytes = bytes.min(self.last_bytes);
         self.average_bytes += (lasting_bytes - self.average_bytes) * WEIGHT;
         if self.readings < EARLY_READINGS {
             self.readings += 1;
             self.average_bytes = self.average_bytes.max(if self.readings == 1 { bytes } else { lasting_bytes });
-        } else if is_over_limit {
+        } else if is_urgent {
             self.average_bytes = self.average_bytes.max(lasting_bytes);
         }
         self.last_bytes = bytes;

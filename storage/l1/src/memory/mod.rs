@@ -419,7 +419,9 @@ impl Memory {
             .map(|it| it.try_into().unwrap_or(i64::MAX));
         let reading = Reading { excess: excess_bytes, resident: excess_bytes.saturating_add(accounted) };
         let has_heap = self.account.heap_bytes > self.target_quota_bytes() / HEAP_DIVISOR;
-        self.excess.add_reading(self.defrag.filter(reading, estimate, limit, has_heap), reading.resident > limit);
+        self.defrag.refuses_writes = self.policy == Policy::NoEviction && self.soft_limit.is_none();
+        let is_urgent = reading.resident > limit || self.defrag.refuses_writes;
+        self.excess.add_reading(self.defrag.filter(reading, estimate, limit, has_heap), is_urgent);
         if self.granted_bytes < u64::MAX {
             self.pool.retry_mapping();
             self.limit_to_mapped();
@@ -789,6 +791,13 @@ mod tests {
         let mut memory = Memory::new(MemoryOptions::default()).unwrap();
         memory.note_eviction(Some(1), 4 << 20, 200);
         assert!(memory.usage().ghost_bytes > 100_000, "{:?}", memory.usage());
+    }
+
+    #[test]
+    fn without_eviction_the_limit_follows_a_lasting_excess_at_once() {
+        let mut memory = Memory::new(MemoryOptions { policy: Policy::NoEviction, ..MemoryOptions::default() }).unwrap();
+        [0; 20].into_iter().chain([1 << 20; 2]).for_each(|bytes| memory.feedback(bytes));
+        assert_eq!(memory.excess.bytes(), 1 << 20);
     }
 
     #[test]
