@@ -52,7 +52,9 @@ static SETTINGS: &[u8; 83] = b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious
 
 thread_local! {
     // `SPARES` has no destructor and no lazy initialization, so the allocator can use it at any time.
-    static SPARES: Spares = const { Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0), bytes_max: Cell::new(0) } };
+    static SPARES: Spares = const {
+        Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0), bytes_max: Cell::new(0) }
+    };
     static RETURNING: Returning = const {
         Returning { blocks: [const { Cell::new(None) }; _], bytes: Cell::new(0), bytes_max: Cell::new(0) }
     };
@@ -120,8 +122,9 @@ fn home_flags(layout: Layout) -> Option<c_int> {
 pub fn trim_spares(memory_bytes: usize, is_charged: bool) {
     RETURNING.with(|returning| returning.bytes_max.set(memory_bytes / RETURNING_DIVISOR));
     SPARES.with(|spares| {
-        let mut room_bytes = (memory_bytes / if is_charged { CHARGED_SPARES_DIVISOR } else { SPARES_DIVISOR }).min(SPARES_BYTES_MAX);
-spares.bytes_max.set(room_bytes);
+        let mut room_bytes =
+            (memory_bytes / if is_charged { CHARGED_SPARES_DIVISOR } else { SPARES_DIVISOR }).min(SPARES_BYTES_MAX);
+        spares.bytes_max.set(room_bytes);
         for block in &spares.blocks {
             let Some(spare) = block.take() else { continue };
             if spare.is_old || spare.layout.size() > room_bytes {
@@ -137,7 +140,9 @@ spares.bytes_max.set(room_bytes);
 }
 
 /// The size of this thread's spares.
-pub fn spare_bytes() -> usize { SPARES.with(|spares| spares.bytes_max.get() - spares.room_bytes.get()) }
+pub fn spare_bytes() -> usize {
+    SPARES.with(|spares| spares.bytes_max.get() - spares.room_bytes.get())
+}
 
 /// The bytes of freed blocks that this thread has yet to return to the kernel.
 #[inline]
@@ -244,8 +249,9 @@ struct Spares {
     blocks: [Cell<Option<Spare>>; SPARE_COUNT_MAX],
     /// Bytes that further spares may hold.
     room_bytes: Cell<usize>,
-/// The same if there were none.
-bytes_max: Cell<usize>, }
+    /// The same if there were none.
+    bytes_max: Cell<usize>,
+}
 
 #[derive(Clone, Copy)]
 struct Spare {

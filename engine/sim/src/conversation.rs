@@ -385,6 +385,13 @@ impl Conversation {
         }
     }
 
+    /// A command whose key could not be read has changed nothing, unless it only removes keys.
+    fn note_timeout(&self, command: &Command, checker: &mut Checker) {
+        if matches!(command, Command::One(_, KeyOp::Delete) | Command::Delete(..)) {
+            checker.unanswered(self.lane, command);
+        }
+    }
+
     /// Judges an answer of memcached's protocol.
     fn check_memcached(
         &mut self,
@@ -407,6 +414,10 @@ impl Conversation {
             }
             (Ask::Oversized(..), _) => seen.memcached_oversized += 1,
             _ => {}
+        }
+        if has_timed_out(reply, checker) {
+            ask.unheard().iter().for_each(|command| self.note_timeout(command, checker));
+            return Ok(());
         }
         match ask.meaning(reply, self.may_be_refused, self.may_be_truncated) {
             Meaning::Did(command, reply) => checker.answered(self.lane, since, command, reply),
@@ -464,7 +475,7 @@ impl Conversation {
             return Ok(());
         }
         if command != Command::Exec && has_timed_out(&reply, checker) {
-            // It was sent as a script, which has changed nothing.
+            self.note_timeout(&command, checker);
             return Ok(());
         }
         self.note_walk(&command, &reply, checker, since)?;

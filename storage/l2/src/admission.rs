@@ -175,7 +175,8 @@ mod tests {
         assert_eq!(admission.admit(2, 900, 1, Some(10_000), 0), Ok(()));
         assert_eq!(admission.admit(3, 100, 1, None, 0), Err(Rejection::Budget));
         assert_eq!(admission.admit(3, 100, 1, None, 100), Ok(()));
-        assert_eq!(admission.admit(3, 1001, 1, None, 100_000), Err(Rejection::Budget), "no more than a second's");
+        assert_eq!(admission.admit(3, 3000, 1, None, 100_000), Ok(()), "a larger value is paid for afterwards");
+        assert_eq!([102_000, 102_100].map(|ms| admission.admit(4, 100, 1, None, ms)), [Err(Rejection::Budget), Ok(())]);
     }
 
     #[test]

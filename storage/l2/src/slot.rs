@@ -9,7 +9,8 @@
 //!
 //! No frame has offset 0, so a zero word is an empty slot. `blocks` is the number of blocks to read, minus one.
 //! `generation` is the region's reuse count modulo 16, so a stale slot from any of the region's previous 15 generations
-//! is recognised without a disk read. Of `heat`, the lower bit marks a frame that has had a hit, and the upper one a chunk.
+//! is recognised without a disk read. Of `heat`, the lower bit marks a frame that has had a hit, and the upper one a
+//! chunk.
 
 use crate::geometry::{BLOCK_BYTES, OFFSET_BITS, PIECE_BYTES, UNIT_BYTES};
 

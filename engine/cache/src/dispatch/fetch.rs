@@ -138,7 +138,8 @@ impl Cache {
                 let is_unknown = arrival.outcome == ReadOutcome::TimedOut
                     && !overwrites(prepared, request)
                     && self.shards.needs_ssd_read(&key);
-                // A write must not leave an older version on the SSD. Nor must a removal whose client ignores its error.
+                // A write must not leave an older version on the SSD. Nor must a removal whose client ignores its
+                // error.
                 if !is_unknown || only_removes(prepared) {
                     self.shards.invalidate_on_ssd(&key);
                 }
@@ -446,7 +447,8 @@ fn may_change(prepared: &Prepared, request: Request<'_>) -> bool {
 
 /// True for a script or transaction.
 pub(super) fn is_atomic(prepared: &Prepared) -> bool {
-    matches!(prepared.lookup, Lookup::Command(command) if command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0)
+    let Lookup::Command(command) = prepared.lookup else { return false };
+    command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0
 }
 
 /// True if a request replaces its key's value without looking at it.

@@ -25,7 +25,8 @@ const EXCESS_DIVISOR: u64 = 64;
 const COLLECTION_BYTES_MAX: usize = 16 << 20;
 
 impl Cache {
-    /// The evicted values that all cores have yet to write to the SSD, in bytes. They are not charged, since each would then evict the next.
+    /// The evicted values that all cores have yet to write to the SSD, in bytes. They are not charged, since each would
+    /// then evict the next.
     pub fn unwritten_bytes(&self) -> u64 {
         self.shards.ssd_budget().map_or(0, |it| it.unwritten_bytes() as u64)
     }

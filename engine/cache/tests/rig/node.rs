@@ -463,6 +463,7 @@ impl Node {
         if spread.merge == ReplyMerge::Array {
             reply.array(request.len() - spread.first);
         }
+        let mut failure: Option<String> = None;
         for own in request.args()[spread.first..].chunks(spread.width) {
             let args = [&request.args()[..spread.first], own].concat();
             let (core, part) = self.home().prepare_part(index, prepared, own[0].bytes(), false);
@@ -476,6 +477,10 @@ impl Node {
                     let mut own = Written::default();
                     part_of(self, &mut Reply::new(&mut own.bytes, &mut own.splices, reply.version()));
                     let line = std::str::from_utf8(&own.bytes).expect("one line").trim_end();
+                    if let Some(error) = line.strip_prefix('-') {
+                        failure.get_or_insert_with(|| error.to_owned());
+                        continue;
+                    }
                     let number = (line != "+OK").then(|| line[1..].parse::<i64>().expect("an integer"));
                     sum = sum.zip(number).map(|(sum, number)| sum + number);
                 }
@@ -485,9 +490,10 @@ impl Node {
         match spread.merge {
             ReplyMerge::Concatenation(end) => reply.raw(end),
             ReplyMerge::Array | ReplyMerge::Round => {}
-            ReplyMerge::Sum => match sum {
-                Some(sum) => reply.integer(sum),
-                None => reply.ok(),
+            ReplyMerge::Sum => match (failure, sum) {
+                (Some(error), _) => reply.error(&error),
+                (None, Some(sum)) => reply.integer(sum),
+                (None, None) => reply.ok(),
             },
         }
     }

@@ -283,13 +283,7 @@ pub struct Connection {
 
 impl Connection {
     /// Creates an open connection with nothing in flight.
-    pub fn new(
-        socket: Socket,
-        token: Token,
-        protocol: Protocol,
-        client: Option<ClientIndex>,
-        now_us: u64,
-    ) -> Connection {
+    pub fn new(socket: Socket, token: Token, protocol: Protocol, client: Option<ClientIndex>, now_us: u64) -> Self {
         Connection {
             transport: Transport::new(socket, token),
             client,

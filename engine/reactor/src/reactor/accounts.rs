@@ -17,12 +17,12 @@ use cache::{Account, AccountBytes, Holder, Incident, LARGE_REPLY_BYTES, Session,
 
 use crate::connection::window::Window;
 use crate::connection::{Connection, SCARCE_BYTES};
+use crate::heap;
 use crate::reactor::clients::buffers::Room;
 use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::{overdraft, stalls};
 use crate::reactor::core::Core;
 use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, MemoryLoad};
-use crate::heap;
 
 /// The accounts are reviewed before their time if the connections' buffers have changed by this much.
 const REVIEW_AFTER_BYTES: usize = 128 * 1024;
@@ -86,7 +86,7 @@ impl Core {
             (Account::Pending, self.mesh.held_bytes() + self.waiters.held_bytes()),
             (Account::Snapshot, self.saver.held_bytes() / self.mesh.core_count()),
             (Account::Links, self.peers.held_bytes()),
-(Account::Ssd, if self.cache.has_tiers() { heap::spare_bytes() } else { 0 }),
+            (Account::Ssd, if self.cache.has_tiers() { heap::spare_bytes() } else { 0 }),
             (Account::Connections, self.cache.client_count() * CONNECTION_BYTES),
         ] {
             own[account] = bytes as u64;
@@ -176,6 +176,7 @@ impl Core {
         let (accounts, holders) = (&self.cache.accounts, &mut self.pressure.holders);
         let (bytes, eighth) = (accounts.total(Account::Messages), accounts.bounds[Account::Messages] / 8);
         let (is_surveyed, is_held) = (bytes >= 4 * eighth, bytes >= 6 * eighth);
+        holders.in_transit_bytes = in_transit_bytes;
         holders.message_bytes = if is_surveyed { holders.message_bytes.min(bytes) } else { bytes };
         [is_surveyed, is_held, is_held && in_transit_bytes.max(holders.unsurveyed_bytes(accounts)) >= eighth]
     }

@@ -111,8 +111,8 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
     let (core, late_count) = (reactor.core().id().index(), reactor.core().cache.shards.unspilled_count(&spilling));
     if late_count + spilling.refused_count > 0 {
         tracing::warn!(
-            "SSD tier: core {core} has not written all its items before the shutdown: {late_count} for lack of time, and \
-             {} because of l2-max-value-size, l2-size, l2-seen-min or l2-write-rate",
+            "SSD tier: core {core} has not written all its items before the shutdown: {late_count} for lack of time, \
+             and {} because of l2-max-value-size, l2-size, l2-seen-min or l2-write-rate",
             spilling.refused_count
         );
     }

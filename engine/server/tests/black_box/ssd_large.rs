@@ -1,5 +1,7 @@
 //! The SSD tier with values of 4 MB on four event loops: bursts, restarts, encryption, copies and the settings.
 
+#![allow(clippy::disallowed_methods, reason = "a rate limit is a lower bound on time, however slow the test is")]
+
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -119,7 +121,8 @@ fn a_replica_gets_large_values_from_a_full_sync_and_from_the_stream() {
 #[ignore = "slow"]
 fn the_aof_and_a_backup_have_large_values() {
     let (directories, backups) = ([(); 2].map(|()| directory()), directory());
-    let backed_up = ["--backup-path", path_text(backups.path()), "--backup-name", "a"];
+    let url = format!("file://{}", backups.path().display());
+    let backed_up = ["--backup-url", &url, "--backup-name", "a"];
     let (mut server, mut client) = start(directories[0].path(), &backed_up);
     fill(&server);
     ctl(&server, "backup").prints(0, &format!("{KEYS} keys backed up"));
@@ -184,19 +187,27 @@ const EFFECTS: &[Effect] = &[
         u64::from((count - 1) * 4 > began.elapsed().as_secs() + 1)
     }),
     ("l2-queue-us", [&["--l2-read-depth", "1"], &["--l2-read-depth", "1", "--l2-queue-us", "1"]], late_reads),
-    ("l2-read-depth", [&["--l2-read-depth", "1024", "--l2-queue-us", "1"], &["--l2-read-depth", "1", "--l2-queue-us", "1"]], late_reads),
+    (
+        "l2-read-depth",
+        [&["--l2-read-depth", "1024", "--l2-queue-us", "1"], &["--l2-read-depth", "1", "--l2-queue-us", "1"]],
+        late_reads,
+    ),
     ("l2-scan", [&["--l2-scan", "no"], &[]], |_, client| {
         demote(client, 2, BYTES);
         query::<Vec<String>>(client, "KEYS *").len() as u64
     }),
     ("l2-snapshots", [&[], &["--l2-snapshots", "yes"]], |_, client| saved_bytes(client) >> 10),
-    ("l2-transfer-rate", [&["--l2-snapshots", "yes"], &["--l2-snapshots", "yes", "--l2-transfer-rate", "1mb"]], |_, client| {
-        demote(client, 32, 128 << 10);
-        let began = Instant::now();
-        run(client, "BGSAVE");
-        wait_for_field(client, "rdb_saves", "1");
-        began.elapsed().as_secs().min(3)
-    }),
+    (
+        "l2-transfer-rate",
+        [&["--l2-snapshots", "yes"], &["--l2-snapshots", "yes", "--l2-transfer-rate", "1mb"]],
+        |_, client| {
+            demote(client, 32, 128 << 10);
+            let began = Instant::now();
+            run(client, "BGSAVE");
+            wait_for_field(client, "rdb_saves", "1");
+            began.elapsed().as_secs().min(3)
+        },
+    ),
 ];
 
 /// The settings whose effect other tests measure, on four event loops unless noted.

@@ -1,7 +1,8 @@
 //! The table of the dependencies that each crate may have. ARCHITECTURE.md gives the reasons.
 
-use crate::{Finding, RustFile, TextFile, Tree};
 use toml::de::{DeTable, DeValue};
+
+use crate::{Finding, RustFile, TextFile, Tree};
 
 /// What a crate may import.
 struct Crate {
@@ -63,7 +64,7 @@ const CRATES: &[Crate] = &[
     Crate {
         directory: "storage/l2",
         // `xxhash-rust`: checksums. `ring`: encryption at rest.
-        dependencies: Some(&["item", "compression", "memmap2", "hashbrown", "xxhash-rust", "ring"]),
+        dependencies: Some(&["item", "bytes", "compression", "memmap2", "hashbrown", "xxhash-rust", "ring"]),
         std_banned: &["net", "process", "thread", "time"],
     },
     Crate {

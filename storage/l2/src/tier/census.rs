@@ -81,7 +81,8 @@ impl Tier {
         total.map_or(0, |total| total + self.queue.key_count(keyspace))
     }
 
-    /// Stops counting an item that is now in memory too. The next offer counts it again. Memory takes back a queued item.
+    /// Stops counting an item that is now in memory too. The next offer counts it again. Memory takes back a queued
+    /// item.
     pub fn note_promotion(&mut self, key: &Key<'_>) {
         let id = id_of(key.keyspace.0, key.place.hash);
         self.note_move(key);

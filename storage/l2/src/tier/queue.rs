@@ -1,4 +1,5 @@
-//! The large items that have left memory and wait for the disk. The queue shares their values, and writes them in order.
+//! The large items that have left memory and wait for the disk. The queue shares their values, and writes them in
+//! order.
 //!
 //! Invariants
 //! - The owner makes the clients that add large values wait for the queue. So an item is dropped only if the disk

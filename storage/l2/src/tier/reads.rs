@@ -186,8 +186,8 @@ impl Tier {
         (at, (slot.read_bytes() - at as usize % BLOCK_BYTES).min((end - at) as usize))
     }
 
-    /// True if the item with a key ID is in the queue or in a write buffer. While reclaim moves the head of a large value,
-    /// that is read from its old copy.
+    /// True if the item with a key ID is in the queue or in a write buffer. While reclaim moves the head of a large
+    /// value, that is read from its old copy.
     fn is_unwritten(&self, id: u64) -> bool {
         self.queue.contains(id) || self.pending.get(&id).is_some_and(|it| it.part != Part::Head || it.carried.is_none())
     }

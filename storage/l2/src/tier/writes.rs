@@ -209,8 +209,11 @@ impl Tier {
             }
         }
         // A piece that was flushed half empty shows that writes are rare, unless it ends a large value.
-let (is_large, is_full) = (piece.items.len() <= LARGE_FRAMES_MAX && self.largest_bytes > 0, piece.filled > crate::PIECE_BYTES / 2);
-if self.spares.len() < if is_large { self.pieces_max.div_ceil(2) + 1 } else { SPARES_MAX * usize::from(is_full) } {
+        let (is_large, is_full) =
+            (piece.items.len() <= LARGE_FRAMES_MAX && self.largest_bytes > 0, piece.filled > crate::PIECE_BYTES / 2);
+        if self.spares.len()
+            < if is_large { self.pieces_max.div_ceil(2) + 1 } else { SPARES_MAX * usize::from(is_full) }
+        {
             self.spares.extend(Arc::into_inner(piece));
         }
     }

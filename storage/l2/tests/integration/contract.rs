@@ -329,7 +329,8 @@ fn reclaim_reads_a_region_once_whatever_it_held_before() {
 fn a_slow_disk_refuses_before_memory_is_full() {
     let mut rig = Rig::new(TierOptions { geometry: Geometry { region_count: 100, ..small().geometry }, ..small() });
     let taken = (0..100).take_while(|number| rig.offer(&name(*number), &[7; 200_000], None, 1).is_ok()).count();
-    assert_eq!((taken, rig.offer(&name(200), OLD, None, 1)), (9, Err(Rejection::Busy)));
+    // Nine write buffers, and the one item that may always wait.
+    assert_eq!((taken, rig.offer(&name(200), OLD, None, 1)), (10, Err(Rejection::Busy)));
     rig.settle();
     rig.offer(&name(200), OLD, None, 1).unwrap();
 }

@@ -137,7 +137,7 @@ fn a_change_or_damage_at_any_chunk_of_a_read_gives_a_miss() {
         if !is_damage {
             rig.tier.invalidate(&name.key());
         }
-        let ended = rig.end(0, if is_damage { End::Rotten(400) } else { End::Whole });
+        let ended = rig.end(0, if is_damage { End::Rotten(if reads == 0 { 400 } else { 40_000 }) } else { End::Whole });
         assert!(matches!(ended, Some((_, Given::Miss))), "at read {reads}");
         assert!(rig.tier.is_at_rest() && rig.get(&name).is_none());
     }

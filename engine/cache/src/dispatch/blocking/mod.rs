@@ -260,6 +260,38 @@ fn register(
     blocked
 }
 
+/// Serves a recalled command once its keys are in memory. Returns its job's state if it has to wait, or has failed.
+fn fetch_and_serve(
+    cache: &mut Cache,
+    client: ClientIndex,
+    blocked: &Arc<BlockedCommand>,
+    fetching_since_us: &mut Option<u64>,
+    reply: &mut Reply<'_>,
+) -> Option<JobState> {
+    let mut fetched = fetch::Fetch::Ready;
+    let wait_of = |request: Request<'_>| {
+        let prepared = cache.prepare(client, request);
+        let cx = Context::new(client, &prepared, request);
+        admission::slot_wait(cache, cx).or_else(|| {
+            fetched = fetch::poll(cache, cx, fetching_since_us);
+            (fetched == fetch::Fetch::Pending).then(|| fetch::wait(cache, *fetching_since_us))
+        })
+    };
+    if let Some(wait) = blocked.request.with(wait_of) {
+        return Some(JobState::Waits(wait));
+    }
+    *fetching_since_us = None;
+    let is_refused = fetched == fetch::Fetch::TimedOut && blocked.claim();
+    serve_recalled(cache, blocked);
+    if !is_refused {
+        schedule_recheck(cache, blocked);
+        return None;
+    }
+    remove(cache, client, true);
+    cache.reply_error(&fetch::TIMED_OUT, reply);
+    Some(JobState::Done)
+}
+
 /// Resumes the job of a blocked client, and writes the reply if there is one.
 pub(super) fn resume(
     cache: &mut Cache,
@@ -273,27 +305,9 @@ pub(super) fn resume(
         if !cache.shards.held_cores().contains_all(cores) {
             return JobState::Borrows { cores, is_quiet: false };
         }
-        let mut fetched = fetch::Fetch::Ready;
-        let wait_of = |request: Request<'_>| {
-            let prepared = cache.prepare(client, request);
-            let cx = Context::new(client, &prepared, request);
-            admission::slot_wait(cache, cx).or_else(|| {
-                fetched = fetch::poll(cache, cx, fetching_since_us);
-                (fetched == fetch::Fetch::Pending).then(|| fetch::wait(cache, *fetching_since_us))
-            })
-        };
-        if let Some(wait) = blocked.request.with(wait_of) {
-            return JobState::Waits(wait);
+        if let Some(state) = fetch_and_serve(cache, client, blocked, fetching_since_us, reply) {
+            return state;
         }
-        *fetching_since_us = None;
-        let is_refused = fetched == fetch::Fetch::TimedOut && blocked.claim();
-        serve_recalled(cache, blocked);
-        if is_refused {
-            remove(cache, client, true);
-            cache.reply_error(&fetch::TIMED_OUT, reply);
-            return JobState::Done;
-        }
-        schedule_recheck(cache, blocked);
     }
     if let Some(piece) = blocked.reply.get() {
         remove(cache, client, blocked.condition.names.len() > 1);

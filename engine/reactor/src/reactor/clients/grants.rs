@@ -144,7 +144,8 @@ pub fn release_after_request(core: &mut Core, index: u32) {
     }
 }
 
-/// The memory of a connection's unfinished or waiting request and its transaction, once the announced bytes have arrived.
+/// The memory of a connection's unfinished or waiting request and its transaction, once the announced bytes have
+/// arrived.
 pub fn needed_bytes(core: &mut Core, index: u32) -> usize {
     let Some(connection) = core.connections.at(index).filter(|it| it.state == State::Open) else { return 0 };
     let assembler = &connection.assembler;

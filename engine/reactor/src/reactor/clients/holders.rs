@@ -70,7 +70,9 @@ fn close_if_overflowing(core: &mut Core, mut lagging: Vec<(u64, u32)>, total: Ho
     let (bytes, step_bytes) = (holders.message_bytes, bound / GROWTH_DIVISOR / 2);
     if !core.cache.waits.held().contains(WaitReason::Messages) || bytes + step_bytes < holders.peak_bytes {
         (holders.peak_bytes, holders.rise_count) = (bytes, 0);
-    } else if bytes >= holders.peak_bytes + step_bytes {
+    }
+    let bytes = bytes.saturating_sub(holders.in_transit_bytes);
+    if bytes >= holders.peak_bytes + step_bytes {
         (holders.peak_bytes, holders.rise_count) = (bytes, holders.rise_count + 1);
     }
     if holders.rise_count < RISES_MAX || bytes < bound {

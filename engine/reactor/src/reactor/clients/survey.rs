@@ -20,6 +20,8 @@ pub struct Survey {
     pub(in crate::reactor) surveyed_us: u64,
     /// The least that the account of messages has held since the last survey.
     pub(in crate::reactor) message_bytes: u64,
+    /// The part of it that has yet to reach its core. Once it has, both cores count it for a moment.
+    pub(in crate::reactor) in_transit_bytes: u64,
     /// Its recent peak, and how many surveys in a row have raised that while publishers were held.
     pub(in crate::reactor) peak_bytes: u64,
     pub(in crate::reactor) rise_count: u32,

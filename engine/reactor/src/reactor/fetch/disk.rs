@@ -18,11 +18,10 @@ use std::io;
 use bytes::{Buf, Bytes, BytesMut};
 use cache::{Cache, DiskCounters};
 use hashbrown::HashMap;
-use l2::{BLOCK_BYTES, DiskOp, PieceWrite, ReadId, WriteId};
+use l2::{BLOCK_BYTES, DiskOp, PIECE_BYTES, PieceWrite, ReadId, WriteId};
 use uring::{Errno, FileHandle, Op, Ring, Token};
 
 use crate::pace::read_queue::{LoadShedder, QueueLimit};
-use l2::PIECE_BYTES;
 
 /// Writes in flight per core.
 const WRITES_MAX: usize = 4;
@@ -269,9 +268,10 @@ impl Disk {
         {
             return buffer;
         }
-        // Unlike a zeroed allocation, this one can reuse a spare block of the heap. All chunks get the same size for that.
-let bytes_min = if bytes > PIECE_BYTES / 4 * 3 { PIECE_BYTES - BLOCK_BYTES } else { KEPT_BUFFER_BYTES };
-let mut buffer = BytesMut::with_capacity(bytes.max(bytes_min) + BLOCK_BYTES);
+        // Unlike a zeroed allocation, this one can reuse a spare block of the heap. All chunks get the same size for
+        // that.
+        let bytes_min = if bytes > PIECE_BYTES / 4 * 3 { PIECE_BYTES - BLOCK_BYTES } else { KEPT_BUFFER_BYTES };
+        let mut buffer = BytesMut::with_capacity(bytes.max(bytes_min) + BLOCK_BYTES);
         buffer.resize(buffer.as_ptr().align_offset(BLOCK_BYTES), 0);
         buffer.advance(buffer.len());
         buffer
