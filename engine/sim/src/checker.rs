@@ -146,6 +146,10 @@ impl Checker {
 
     /// Records a command that ran without a reply. Its keys are private to its connection.
     pub fn silent(&mut self, lane: Lane, since: Moment, command: Command) {
+        if self.may_lose_keys() && !matches!(command, Command::One(_, KeyOp::Set { .. } | KeyOp::Delete)) {
+            // It is refused if its key cannot be read in time.
+            return self.unanswered(lane, &command);
+        }
         self.notes.push(Note { lane, since, command, reply: None });
     }
 

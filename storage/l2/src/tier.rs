@@ -228,6 +228,8 @@ pub struct Tier {
     spares: Vec<Piece>,
     reads: HashMap<ReadId, Read>,
     large_reads: LargeReads,
+    /// The number of the next lookup among those of all tiers of the core. The owner sets it.
+    pub lookup_number: u64,
     /// By key ID: a read that later lookups may share.
     joinable: HashMap<u64, ReadId>,
     pub(crate) pins: Vec<u32>,
@@ -305,6 +307,7 @@ impl Tier {
             sweep: Sweep::default(),
             sector_bytes: crate::BLOCK_BYTES as u64,
             large_reads: LargeReads::default(),
+            lookup_number: 0,
             ops: VecDeque::new(),
             last_id: 0,
             errors: DiskErrors::default(),

@@ -89,6 +89,8 @@ pub struct Shards {
     doorkeeper: Doorkeeper,
     /// Tells `memory` of the evicted values that a tier takes over.
     handover: l1::Handover,
+    /// The lookups in the SSD tiers so far.
+    lookup_count: u64,
     /// The scans that may have missed keys of the SSD, since this was last taken.
     pub incomplete_scans: u64,
     decompressor: compression::Decompressor,
@@ -216,6 +218,7 @@ impl Shards {
             doorkeeper: Doorkeeper::idle(),
             handover: l1::Handover::default(),
             incomplete_scans: 0,
+            lookup_count: 0,
             decompressor: Default::default(),
             has_compression: false,
             named_dictionaries: Vec::new(),

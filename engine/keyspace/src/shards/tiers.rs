@@ -196,6 +196,8 @@ impl Shards {
         let is_replicated = holder.is_replica && now_ms == 0;
         let id = l2::id_of(key.keyspace.0, key.place.hash);
         let queued = tier.queued_value(id).cloned();
+        holder.lookup_count += 1;
+        tier.lookup_number = holder.lookup_count;
         match if is_replicated { LookUp::Absent } else { tier.look_up(key, needs_value, now_ms) } {
             LookUp::Absent => {
                 if may_change && (is_replicated || is_copied) {

@@ -84,14 +84,14 @@ fn a_burst_is_kept_and_described_without_reading_it_also_after_an_encrypted_rest
     assert_eq!(run(&mut client, "EXPIRE 0 1000"), "int(1)");
     server.stop();
     let (_server, mut client) = start(directory.path(), &encrypted);
-    assert_eq!([number(&mut client, "l2_keys"), query(&mut client, "DBSIZE")], [KEYS as u64; 2]);
+    assert_eq!(number(&mut client, "l2_keys"), KEYS as u64, "before any recount");
     for key in 0..KEYS {
         let numbers = ["EXISTS nothing", "STRLEN", "TTL"].map(|it| query::<i64>(&mut client, &format!("{it} {key}")));
         assert!(matches!(numbers, [1, 0x40_0000, ttl] if (ttl > 0) == (key == 0)), "{key}: {numbers:?}");
         assert_eq!(query::<String>(&mut client, &format!("TYPE {key}")), "string");
     }
-    assert_eq!(query::<Vec<usize>>(&mut client, "KEYS *").len(), KEYS);
-    assert!(number(&mut client, "l2_disk_read_bytes") < (KEYS * BYTES / 4) as u64);
+    assert!(number(&mut client, "l2_disk_read_bytes") < BYTES as u64);
+    assert_eq!([query::<Vec<usize>>(&mut client, "KEYS *").len(), query(&mut client, "DBSIZE")], [KEYS; 2]);
     let (length, found, is_there): (usize, Vec<u8>, bool) =
         redis::pipe().strlen(1).get(1).exists(1).query(&mut client).unwrap();
     assert!(length == BYTES && found == value(1, BYTES) && is_there);
@@ -102,7 +102,7 @@ fn a_burst_is_kept_and_described_without_reading_it_also_after_an_encrypted_rest
 #[ignore = "slow"]
 fn a_replica_gets_large_values_from_a_full_sync_and_from_the_stream() {
     let directories = [(); 3].map(|()| directory());
-    let (primary, mut client) = start(directories[0].path(), &["--repl-diskless-sync-delay", "0"]);
+    let (primary, mut client) = start(directories[0].path(), &[]);
     let follow = ["--replicaof", &format!("127.0.0.1 {}", primary.port)];
     let mut early = start(directories[1].path(), &follow);
     wait_for_field(&mut early.1, "master_link_status", "up");
@@ -177,9 +177,9 @@ const EFFECTS: &[Effect] = &[
     ("l2-max-value-size", [&["--l2-max-value-size", "1mb"], &[]], |_, client| kept(client, 2, BYTES)),
     ("l2-size", [&["--l2-size", "100mb"], &[]], |_, client| kept(client, 2, BYTES)),
     ("l2-item-size", [&["--l2-item-size", "8kb"], &[]], |_, client| number(client, "l2_index_bytes")),
-    ("l2-seen-min", [&["--l2-seen-min", "9"], &[]], |_, client| {
-        (0..KEYS).for_each(|key| client.set::<_, _, ()>(key, value(key, BYTES)).unwrap());
-        number(client, "l2_admitted").min(1)
+    ("l2-seen-min", [&[], &["--l2-seen-min", "9"]], |_, client| {
+        (0..2 * KEYS).for_each(|key| client.set::<_, _, ()>(key, value(key, BYTES)).unwrap());
+        number(client, "l2_refused_seen_once")
     }),
     ("l2-write-rate", [&["--l2-write-rate", "1mb"], &[]], |_, client| {
         let (began, count) = (Instant::now(), kept(client, 16, BYTES));
@@ -260,7 +260,7 @@ fn scan_returns_the_keys_that_are_updated_meanwhile() {
         }
         pipeline.exec(client).unwrap();
     };
-    update(&mut client, &mut (0..count), &[]);
+    (0..4 * count).step_by(20).for_each(|from| update(&mut client, &mut (from..from + 20).map(|it| it % count), &[]));
     let (mut cursor, mut seen, mut keys) = (0, std::collections::HashSet::new(), (0..count).cycle());
     loop {
         let (next, found): (u64, Vec<usize>) = query(&mut client, &format!("SCAN {cursor} COUNT 10"));

@@ -1,5 +1,5 @@
-//! Limits the memory of the large values that are read at once. Further reads wait in their tier, in order of arrival.
-//! The tiers of a core take turns, and so do the cores.
+//! Limits the memory of the large values that are read at once. Further reads wait. A core starts them
+//! in the order of their requests, so that a pipeline gets its first reply first. The cores take turns.
 //!
 //! ```text
 //!   head read --> waiting --it fits beside the values being read or sent--> reserved --evicted for--> running
@@ -42,7 +42,7 @@ pub struct ReadBudget {
     /// The time of the last review, in Unix milliseconds, and the number of reviews.
     now_ms: u64,
     review_count: u64,
-    /// The tier that starts a read next.
+    /// The tier that starts a read next, if two were asked at once.
     turn: usize,
     /// This core has admitted a read since it last found no room.
     has_had_turn: bool,
@@ -66,10 +66,11 @@ impl ReadBudget {
 
     fn admit_next(&mut self, tiers: &mut [Tier], is_urgent: bool) -> Option<()> {
         let is_idle = tiers.iter().all(|tier| tier.reading_bytes() == 0);
-        let mut turns = (self.turn..self.turn + tiers.len()).map(|at| at % tiers.len());
-        self.turn = turns.find(|at| !tiers[*at].large_reads.waiting.is_empty())?;
+        let turns = (self.turn..self.turn + tiers.len()).map(|at| at % tiers.len());
+        let firsts = turns.filter_map(|at| Some((at, tiers[at].large_reads.waiting.front()?.order)));
+        self.turn = firsts.min_by_key(|(_, order)| *order)?.0;
         let Tier { large_reads, ops, admission, .. } = &mut tiers[self.turn];
-        let (totals, bytes) = (admission.budget.totals(), large_reads.waiting.front()?.1);
+        let (totals, bytes) = (admission.budget.totals(), large_reads.waiting.front()?.bytes);
         let ReadRoom { bytes_max, sending_bytes, is_full, .. } = self.room;
         let refused_core = totals.refused_core.load(Relaxed);
         let is_wanted = ![0, self.core].contains(&refused_core)
@@ -89,7 +90,7 @@ impl ReadBudget {
             return None;
         };
         let _ = totals.refused_core.compare_exchange(self.core, 0, Relaxed, Relaxed);
-        let (read, _, op) = large_reads.waiting.pop_front()?;
+        let WaitingRead { read, op, .. } = large_reads.waiting.pop_front()?;
         large_reads.running.push((read, bytes));
         match self.review_count > 0 && reading_bytes + bytes > bytes_max / RESERVING_DIVISOR {
             true => large_reads.reserved.push_back((self.review_count, self.now_ms, op)),
@@ -130,20 +131,23 @@ impl Tier {
 
     /// Takes a read that waits for room. The caller withdraws it.
     pub fn take_waiting_read(&mut self) -> Option<ReadId> {
-        self.large_reads.waiting.pop_front().map(|(read, ..)| read)
+        self.large_reads.waiting.pop_front().map(|it| it.read)
     }
 
     /// Lets each waiting read try one chunk. Call it when an admitted read has timed out, so that with a hung disk the
     /// others time out together instead of one after another.
     pub fn try_waiting_reads(&mut self) {
-        self.ops.extend(self.large_reads.waiting.drain(..).map(|(_, _, op)| op));
+        self.ops.extend(self.large_reads.waiting.drain(..).map(|it| it.op));
     }
 
     /// Queues the read of a value's next chunk, now or when the value fits.
-    pub(super) fn read_chunk(&mut self, read: ReadId, value_bytes: usize, op: DiskOp) {
+    pub(super) fn read_chunk(&mut self, read: ReadId, order: u64, bytes: usize, op: DiskOp) {
         match self.is_reading_large(read) {
             true => self.ops.push_back(op),
-            false => self.large_reads.waiting.push_back((read, value_bytes, op)),
+            false => {
+                let waiting = &mut self.large_reads.waiting;
+                waiting.insert(waiting.partition_point(|it| it.order <= order), WaitingRead { read, order, bytes, op });
+            }
         }
     }
 
@@ -162,5 +166,15 @@ pub(super) struct LargeReads {
     running: Vec<(ReadId, usize)>,
     /// The first operations of those that have not begun, with the review and the time of their admission.
     reserved: VecDeque<(u64, u64, DiskOp)>,
-    waiting: VecDeque<(ReadId, usize, DiskOp)>,
+    waiting: VecDeque<WaitingRead>,
+}
+
+#[derive(Debug)]
+struct WaitingRead {
+    read: ReadId,
+    /// `Tier::lookup_number` at its lookup.
+    order: u64,
+    /// The length of the value.
+    bytes: usize,
+    op: DiskOp,
 }

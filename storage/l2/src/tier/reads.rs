@@ -70,6 +70,7 @@ pub(super) struct ItemRead {
     pub promotes: bool,
     /// Unless this is set, the read ends at the head of a large item.
     needs_value: bool,
+    order: u64,
     large: Option<Box<Assembly>>,
 }
 
@@ -157,10 +158,10 @@ impl Tier {
             self.unindex_if(id, slot);
             return LookUp::Absent;
         };
-        let (read, key) = (ReadId(self.name()), key.bytes.into());
+        let (read, key, order) = (ReadId(self.name()), key.bytes.into(), self.lookup_number);
         self.read_item(
             read,
-            ItemRead { id, slot, generation, keyspace, key, promotes: true, needs_value, large: None },
+            ItemRead { id, slot, generation, keyspace, key, promotes: true, needs_value, order, large: None },
         );
         LookUp::Reading(read)
     }
@@ -172,7 +173,7 @@ impl Tier {
         self.joinable.insert(of.id, read);
         let op = DiskOp::Read { id: read, at, bytes };
         match &of.large {
-            Some(large) => self.read_chunk(read, large.length, op),
+            Some(large) => self.read_chunk(read, of.order, large.length, op),
             None => self.ops.push_back(op),
         }
         self.reads.insert(read, Read::Item(of));

@@ -36,7 +36,8 @@ pub fn held_us_max(account: Account) -> Option<u64> {
 
 /// The removed values that may be kept for clients who read steadily, in bytes.
 pub fn steady_bytes_max(cache: &Cache) -> u64 {
-    cache.memory_limit() / STEADY_DIVISOR
+    // Replies from the SSD gather in up to half of the memory, and the keys that they displace are not lost.
+    cache.memory_limit() / STEADY_DIVISOR * if cache.has_tiers() { 2 } else { 1 }
 }
 
 /// Call with each sweep.
