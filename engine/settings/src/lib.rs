@@ -309,7 +309,8 @@ with_cache_settings! { define_settings {
         l2_reset: bool = "no" in YesNo, AtStart;
 
         /// Admission threshold: an item is written to the SSD once it has been evicted this many times, or if it was
-        /// accessed since it was stored. 1 admits every item.
+        /// accessed since it was stored. 1 admits every item. All count as accessed under policies other than S3-FIFO,
+        /// and so do items above a tenth of a core's memory.
         l2_seen_min: u8 = "1" in Unsigned::<u8>(1..=255), AtStart;
 
         /// Maximum bytes written per second by all cores together, to limit SSD wear. 0 means no limit.

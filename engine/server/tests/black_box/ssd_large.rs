@@ -178,7 +178,7 @@ const EFFECTS: &[Effect] = &[
     ("l2-size", [&["--l2-size", "100mb"], &[]], |_, client| kept(client, 2, BYTES)),
     ("l2-item-size", [&["--l2-item-size", "8kb"], &[]], |_, client| number(client, "l2_index_bytes")),
     ("l2-seen-min", [&[], &["--l2-seen-min", "9"]], |_, client| {
-        (0..2 * KEYS).for_each(|key| client.set::<_, _, ()>(key, value(key, BYTES)).unwrap());
+        (0..16 * KEYS).for_each(|key| client.set::<_, _, ()>(key, value(key, BYTES / 8)).unwrap());
         number(client, "l2_refused_seen_once")
     }),
     ("l2-write-rate", [&["--l2-write-rate", "1mb"], &[]], |_, client| {

@@ -83,9 +83,18 @@ impl Assembly {
     /// Appends a frame. Returns false if it is not the next chunk, or the value cannot be allocated.
     pub fn add(&mut self, frame: &Frame<'_>) -> bool {
         let chunk = frame.value.filter(|_| frame.part == Part::Chunk && frame.id == self.next_id());
-        let value = &mut self.value;
-        let has_room = value.try_reserve_exact(self.length.saturating_sub(value.len())).is_ok();
-        chunk.filter(|_| has_room).map(|chunk| value.extend_from_slice(chunk)).is_some()
+        let Some(chunk) = chunk else { return false };
+        if self.value.capacity() < self.length {
+            // Unlike growing the buffer, a new allocation can reuse the pages of an earlier value.
+            let mut value = Vec::new();
+            if value.try_reserve_exact(self.length).is_err() {
+                return false;
+            }
+            value.extend_from_slice(&self.value);
+            self.value = value;
+        }
+        self.value.extend_from_slice(chunk);
+        true
     }
 }
 
