@@ -101,11 +101,11 @@ impl Cache {
 
     /// Abandons a read that cannot start or has timed out. Returns the key if requests are queued on it.
     pub fn give_up_disk_read(&mut self, shard: usize, read: l2::ReadId, has_begun: bool) -> Option<FinishedRead> {
-        let key = self.shards.abandon_read(shard, read, has_begun);
-        if key.is_some_and(|key| self.fetches.is_awaited(key)) {
+        let arrival = self.shards.abandon_read(shard, read, has_begun);
+        if arrival.is_some_and(|it| it.outcome == ReadOutcome::TimedOut && self.fetches.is_awaited(it.key)) {
             note_timeout(self);
         }
-        handle_arrival(self, key.map(|key| FinishedRead { key, outcome: ReadOutcome::TimedOut }))
+        handle_arrival(self, arrival)
     }
 
     /// Runs a request that has waited for its key. If the key changed during the read, the outcome may ask it to wait
@@ -125,7 +125,7 @@ impl Cache {
             let is_settled = is_same_key
                 && match arrival.outcome {
                     ReadOutcome::Changed => false,
-                    ReadOutcome::Described => describes(prepared) && self.shards.described_length().is_some(),
+                    ReadOutcome::Described => describes(self, prepared) && self.shards.described_length().is_some(),
                     ReadOutcome::Settled | ReadOutcome::TimedOut => true,
                 };
             if !is_plain_read(prepared) || arrival.outcome == ReadOutcome::Described && !is_settled {
@@ -136,6 +136,7 @@ impl Cache {
                 && let Some(key) = key
             {
                 let is_unknown = arrival.outcome == ReadOutcome::TimedOut
+                    && !caller.is_primary
                     && !overwrites(prepared, request)
                     && self.shards.needs_ssd_read(&key);
                 // A write must not leave an older version on the SSD. Nor must a removal whose client ignores its
@@ -194,7 +195,7 @@ fn fetch_from_disk(cache: &mut Cache, cx: Context<'_>, command: Command, reply: 
     }
     let is_refused = is_fan_out && request.args().iter().any(|arg| arg.bytes().len() > item::KEY_BYTES_MAX);
     let is_fan_out = is_fan_out && request.len() <= FAN_OUT_KEYS_MAX;
-    let mode = if is_fan_out && describes(prepared) { FetchMode::Description } else { FetchMode::Request };
+    let mode = if is_fan_out && describes(cache, prepared) { FetchMode::Description } else { FetchMode::Request };
     if is_refused || !fetch_all(cache, cx, mode) {
         return None;
     }
@@ -225,7 +226,7 @@ fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Ver
 fn fetch_one(cache: &mut Cache, cx: Context<'_>, key: &Key<'_>, may_change: bool) -> Option<Outcome> {
     let id = l2::id_of(key.keyspace.0, key.place.hash);
     let is_cold = cache.fetches.is_awaited(id)
-        || match describes(cx.prepared) {
+        || match describes(cache, cx.prepared) {
             true => cache.shards.fetch_description(key),
             false => !overwrites(cx.prepared, cx.request) && cache.shards.fetch(key, may_change),
         };
@@ -327,8 +328,9 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
             Lookup::Memcache(verb) => verb.writes(),
             Lookup::Invalid(_) => false,
         };
-        let is_refused = (needs_keys || is_atomic(cx.prepared)) && !cache.replication.is_primary(cx.client);
-        if !is_refused || only_removes(cx.prepared) {
+        let is_refused = (needs_keys && !only_removes(cx.prepared) || is_atomic(cx.prepared))
+            && !cache.replication.is_primary(cx.client);
+        if !is_refused {
             // The SSD versions of the keys that it may change must not reappear.
             fetch_all(cache, cx, FetchMode::GiveUp);
             note_timeout(cache);
@@ -468,8 +470,10 @@ fn only_removes(prepared: &Prepared) -> bool {
     )
 }
 
-fn describes(prepared: &Prepared) -> bool {
-    matches!(prepared.lookup, Lookup::Command(command) if command.spec().flags & flag::DESCRIBES != 0)
+/// True if the head of a large value is enough for a request. The refresh of an origin's key needs all of it.
+fn describes(cache: &Cache, prepared: &Prepared) -> bool {
+    !cache.flights.has_sources()
+        && matches!(prepared.lookup, Lookup::Command(command) if command.spec().flags & flag::DESCRIBES != 0)
 }
 
 /// True if a request only reads its key's value or TTL, so that a temporary copy from the SSD is enough.

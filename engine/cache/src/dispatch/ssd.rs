@@ -38,7 +38,8 @@ impl Cache {
     }
 
     /// Updates the room for reads of large values. Replies that can be sent refer to `sendable_bytes`, on all cores.
-    pub fn review_ssd_reads(&mut self, sendable_bytes: u64) {
+    /// Reads wait for those only while their clients `are_surveyed`, and so are disconnected if they stop reading.
+    pub fn review_ssd_reads(&mut self, sendable_bytes: u64, are_surveyed: bool) {
         let (limit_bytes, removed_bytes) = (self.memory_limit(), self.accounts.total(Account::RemovedValues));
         let sending_bytes = sendable_bytes.min(removed_bytes);
         // The reply that all others wait for is on a core that holds none of them.
@@ -48,7 +49,7 @@ impl Cache {
         self.fetches.blocked_since_us = is_blocked.then(|| self.fetches.blocked_since_us.unwrap_or(self.ssd_time_us()));
         let room = l2::ReadRoom {
             bytes_max: (limit_bytes / READING_DIVISOR) as usize,
-            sending_bytes: sending_bytes as usize,
+            sending_bytes: if are_surveyed { sending_bytes as usize } else { 0 },
             is_full,
             is_short_of_memory: self.is_short_of_memory(),
         };

@@ -258,10 +258,11 @@ impl Query {
         let exact = |bytes: Vec<u8>| Bytes::from(bytes.into_boxed_slice());
         let (class, bytes) = match row.value {
             RowValue::String(bytes) => (Class::String, exact(bytes)),
-            RowValue::Unchanged => match query.old.as_ref().expect("only a cached value is confirmed").item().value {
-                Stored::Large(bytes) => (Class::String, bytes.clone()),
-                value @ (Stored::Inline(_) | Stored::Object(_)) => (Class::String, exact(value.bytes().into())),
-            },
+            RowValue::Unchanged => {
+                // The old buffer may be charged as a removed value, and must then not return to the store.
+                let old = query.old.as_ref().expect("only a cached value is confirmed");
+                (Class::String, exact(old.item().value.bytes().into()))
+            }
             RowValue::Hash(fields) if fields.is_empty() => return Ok(None),
             RowValue::Dump(dump) => return dump.item(&key, fields, fill.read_ms),
             RowValue::Hash(fields) => {

@@ -432,11 +432,13 @@ impl Shards {
         Some(FinishedRead { key: id, outcome: ReadOutcome::Described })
     }
 
-    /// Abandons a read that will not start or has timed out. Returns the key ID under which requests wait.
-    pub fn abandon_read(&mut self, number: usize, read: ReadId, has_begun: bool) -> Option<u64> {
+    /// Abandons a read that will not start or has timed out. Returns `None` if no request can wait for it.
+    pub fn abandon_read(&mut self, number: usize, read: ReadId, has_begun: bool) -> Option<FinishedRead> {
         let shard = self.position_of(number);
         let tier = &mut self.observers.tiers[shard];
         let (key, was_large) = (tier.awaited(read), tier.is_reading_large(read));
+        // The requests may be waiting for a later read of the key.
+        let outcome = if tier.was_changed(read) { ReadOutcome::Changed } else { ReadOutcome::TimedOut };
         if has_begun {
             tier.abandon(read);
         } else {
@@ -445,7 +447,7 @@ impl Shards {
         if was_large {
             self.observers.tiers.iter_mut().for_each(Tier::try_waiting_reads);
         }
-        key
+        key.map(|key| FinishedRead { key, outcome })
     }
 
     /// Completes a write.

@@ -125,9 +125,7 @@ impl Core {
     #[inline(never)]
     pub(super) fn review_accounts(&mut self) {
         let [own, others] = self.share_accounts();
-        if self.cache.has_tiers() {
-            self.cache.review_ssd_reads(own.sendable_bytes + others.sendable_bytes);
-        }
+
         let (accounts, pressure) = (&self.cache.accounts, &mut self.pressure);
         pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
         pressure.others_waiting_bytes = others.waiting_bytes;
@@ -138,6 +136,9 @@ impl Core {
         let [has_many_messages, holds_publishers, holds_senders] =
             self.review_messages(own.in_transit_bytes + others.in_transit_bytes);
         let [has_many_removed, holds_removals, is_snapshot_full] = self.review_removed_values(&own, &others);
+        if self.cache.has_tiers() {
+            self.cache.review_ssd_reads(own.sendable_bytes + others.sendable_bytes, has_many_removed);
+        }
         self.pressure.holders.is_pressed = [overflows, has_many_messages, has_many_removed];
         self.cache.shards.is_eviction_held = is_snapshot_full;
         self.buffers.room = self.room(reply_bytes);

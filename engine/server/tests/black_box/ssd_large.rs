@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a rate limit is a lower bound on time, however slow the test is")]
 
+use std::io::{Read, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -235,6 +236,17 @@ fn every_setting_has_its_effect() {
         });
         assert!(less < more, "{name}: {less} and {more}");
     }
+}
+
+#[test]
+fn a_client_that_does_not_read_its_value_keeps_no_other_read_waiting() {
+    let directory = directory();
+    let (server, mut client) = start(directory.path(), &["--maxmemory", "96mb"]);
+    demote(&mut client, 2, 10 << 20);
+    let mut stalled = server.connect();
+    stalled.write_all(b"GET 0\r\n").unwrap();
+    stalled.read_exact(&mut [0]).unwrap();
+    assert!(client.get::<_, Vec<u8>>(1).unwrap() == value(1, 10 << 20));
 }
 
 #[test]
