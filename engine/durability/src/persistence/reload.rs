@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
 
 use cache::{PrimaryRole, Reload, ReplicaRole, Routing, SaveState};
 use environment::FOREVER;
@@ -20,8 +21,9 @@ use crate::persistence::aof::Replay;
 use crate::persistence::distributor::Distributor;
 use crate::persistence::load;
 
-/// How many times a reload checks whether the AOF is complete before it gives up. The cores answer ten times a second.
-const TRIES_MAX: u32 = 300;
+/// How many times a reload checks whether the AOF is complete before it gives up, and the pause after each.
+const TRIES_MAX: u32 = 600;
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Handles reload requests on the control loop.
 pub struct Reloader {
@@ -95,6 +97,7 @@ impl Reloader {
             if let Some(emptied) = self.live.environment().receive(&emptied, FOREVER).ok()? {
                 return Some(emptied);
             }
+            self.live.environment().sleep(PAUSE);
         }
         None
     }

@@ -241,12 +241,12 @@ fn every_setting_has_its_effect() {
 #[test]
 fn a_client_that_does_not_read_its_value_keeps_no_other_read_waiting() {
     let directory = directory();
-    let (server, mut client) = start(directory.path(), &["--maxmemory", "96mb"]);
-    demote(&mut client, 2, 10 << 20);
+    let (server, mut client) = start(directory.path(), &[]);
+    demote(&mut client, 2, 14 << 20);
     let mut stalled = server.connect();
     stalled.write_all(b"GET 0\r\n").unwrap();
     stalled.read_exact(&mut [0]).unwrap();
-    assert!(client.get::<_, Vec<u8>>(1).unwrap() == value(1, 10 << 20));
+    assert!(client.get::<_, Vec<u8>>(1).unwrap() == value(1, 14 << 20));
 }
 
 #[test]
