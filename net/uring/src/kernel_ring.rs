@@ -18,6 +18,7 @@ use io_uring::IoUring;
 use io_uring::types::Napi;
 
 use crate::buffers::Buffers;
+use crate::bulk::Bulk;
 use crate::features::{Features, kernel_release};
 use crate::file_memory::FileMemory;
 use crate::in_flight::InFlight;
@@ -35,6 +36,7 @@ const DRAIN_ROUND: Duration = Duration::from_millis(20);
 /// An io_uring instance with its buffers and operations in flight.
 pub struct KernelRing {
     queues: Queues,
+    bulk: Bulk,
     in_flight: ManuallyDrop<InFlight>,
     buffers: ManuallyDrop<Buffers>,
     features: Features,
@@ -82,6 +84,7 @@ impl KernelRing {
         in_flight.limits_receives = version.take(2).ge([6, 17]);
         Ok(KernelRing {
             queues,
+            bulk: Bulk::default(),
             in_flight: ManuallyDrop::new(in_flight),
             buffers: ManuallyDrop::new(buffers),
             features,
@@ -125,6 +128,18 @@ impl KernelRing {
         }
     }
 
+    /// Submits the large operations whose turn it is. Returns how long this `enter` may sleep.
+    #[cold]
+    fn submit_bulk(&mut self, wait: Wait) -> Wait {
+        for _ in 0..self.bulk.due_count() {
+            self.bulk.pop().into_iter().for_each(|prepared| self.submit(prepared));
+        }
+        match wait {
+            Wait::AtMost(limit) | Wait::Coalesce { limit, .. } if self.bulk.is_empty() => Wait::AtMost(limit),
+            _ => Wait::No,
+        }
+    }
+
     /// Submits the full queue to make room for `prepared`. That also runs pending receives, so the kernel is first
     /// given the recycled buffers.
     #[cold]
@@ -153,6 +168,9 @@ impl KernelRing {
     /// Cancels all operations. Returns false if the kernel did not complete them in time.
     fn drain(&mut self) -> bool {
         let mut dropped = Vec::new();
+        while let Some(prepared) = self.bulk.pop() {
+            self.submit(prepared);
+        }
         for _round in 0..DRAIN_ROUND_MAX {
             if self.in_flight.count() == 0 {
                 return true;
@@ -210,16 +228,27 @@ fn build(setup: &Setup) -> Result<(IoUring, bool), SetupError> {
 impl Ring for KernelRing {
     #[inline(always)]
     fn push(&mut self, token: Token, op: Op) {
-        if matches!(op, Op::Send { .. }) {
+        let is_bulk = Bulk::takes(&op);
+        if matches!(op, Op::Send { .. }) && !is_bulk {
             self.queues.expect_prompt();
         }
-        if let Some(prepared) = op::start(&mut self.in_flight, token, op) {
+        while matches!(op, Op::Cancel)
+            && let Some(prepared) = self.bulk.take_of(token)
+        {
             self.submit(prepared);
+        }
+        match op::start(&mut self.in_flight, token, op) {
+            Some(prepared) if is_bulk => self.bulk.push(token, prepared),
+            Some(prepared) => self.submit(prepared),
+            None => {}
         }
     }
 
     #[inline(always)]
-    fn enter(&mut self, wait: Wait) -> io::Result<()> {
+    fn enter(&mut self, mut wait: Wait) -> io::Result<()> {
+        if !self.bulk.is_empty() {
+            wait = self.submit_bulk(wait);
+        }
         self.buffers.publish();
         self.queues.enter(wait)
     }
@@ -256,7 +285,7 @@ impl Ring for KernelRing {
 
     #[inline]
     fn is_ready(&self) -> bool {
-        self.queues.is_ready()
+        self.queues.is_ready() || !self.bulk.is_empty()
     }
 
     /// Registers the files and buffers with the kernel to make reads cheaper. If the kernel refuses (for example at

@@ -65,6 +65,7 @@
 //!   `foreign_user_data_names_no_operation`. The self-test then reports its completions as missing.
 
 mod buffers;
+mod bulk;
 mod epoll;
 mod features;
 mod file_memory;

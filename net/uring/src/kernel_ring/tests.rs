@@ -77,6 +77,29 @@ fn a_connection_of_a_stale_accept_is_closed() {
     assert_eq!(client.read(&mut [0]).unwrap(), 0);
 }
 
+#[test]
+#[ignore = "needs io_uring"]
+fn large_receives_take_turns_and_a_small_one_does_not_wait() {
+    let mut ring = KernelRing::new(Setup::default()).unwrap();
+    let mut pairs = [(); 5].map(|()| UnixStream::pair().unwrap());
+    for (slot, (near, far)) in (0..).zip(&mut pairs) {
+        far.write_all(if slot == 3 { b"" } else { b"data" }).unwrap();
+        let into = BytesMut::with_capacity(if slot == 4 { 100 } else { 1 << 20 });
+        ring.push(Token { slot, generation: 0 }, Op::RecvInto { socket: Socket(near.as_raw_fd()), into });
+    }
+    ring.push(Token { slot: 3, generation: 0 }, Op::Cancel);
+    for expected in [&[0, 3, 4][..], &[1], &[2]] {
+        assert!(ring.is_ready());
+        let mut reaped = Vec::new();
+        ring.enter(Wait::AtMost(Duration::from_secs(1))).unwrap();
+        ring.reap(&mut reaped, usize::MAX);
+        let mut slots = Vec::from_iter(reaped.iter().map(|completion| completion.token.slot));
+        slots.sort_unstable();
+        assert_eq!(slots, expected);
+    }
+    assert_eq!((ring.is_ready(), ring.in_flight()), (false, 0));
+}
+
 /// A value that reports when it is dropped.
 struct Watched(Arc<AtomicBool>);
 
