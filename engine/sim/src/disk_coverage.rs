@@ -25,6 +25,8 @@ pub struct DiskCoverage {
     pub off: u64,
     /// Items that were kept when their region was reused.
     pub reinserted: u64,
+    /// Megabytes of items that the tiers have admitted.
+    pub admitted_mb: u64,
 }
 
 impl DiskCoverage {
@@ -35,6 +37,7 @@ impl DiskCoverage {
         self.hung_reads += facts.hung_reads;
         self.errors += tiers.stats.errors;
         self.damaged += tiers.stats.damaged;
+        self.admitted_mb += tiers.stats.admitted_bytes >> 20;
         self.off += tiers.stats.off;
         self.reinserted += tiers.stats.reinserted;
     }
@@ -47,6 +50,7 @@ impl DiskCoverage {
             ("disk operations that tiers treated as failed", self.errors),
             ("items that came back damaged", self.damaged),
             ("reads that took too long", self.hung_reads),
+            ("megabytes evicted to an SSD", self.admitted_mb),
             ("tiers that were disabled", self.off),
             ("items kept when a region was reused", self.reinserted),
         ];
@@ -60,6 +64,7 @@ impl AddAssign for DiskCoverage {
         self.errors += other.errors;
         self.damaged += other.damaged;
         self.hung_reads += other.hung_reads;
+        self.admitted_mb += other.admitted_mb;
         self.off += other.off;
         self.reinserted += other.reinserted;
         self.fetched += other.fetched;

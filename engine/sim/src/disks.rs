@@ -29,6 +29,8 @@ const ENOSPC: Errno = Errno(28);
 
 /// A tier's geometry and index bucket count, large enough for all that a run writes, so that nothing is dropped.
 const ROOMY: (Geometry, usize) = (Geometry { region_bytes: 1 << 20, region_count: 32 }, 1 << 10);
+/// For values of megabytes, files have this many times the regions and buckets.
+const ENLARGEMENT: u32 = 16;
 /// A geometry and bucket count so small that regions are reused and index entries are overwritten.
 const TIGHT: (Geometry, usize) = (Geometry { region_bytes: 1 << 18, region_count: 4 }, 2);
 
@@ -132,6 +134,17 @@ impl Ssds {
         let failing = Failing::random(rng);
         trace::line(|| format!("{failing:?} {limits:?} timeout {timeout_us} us, tight {is_tight}"));
         Ssds { files, failing: Some(failing), limits, timeout_us }
+    }
+
+    /// Makes room for values of megabytes.
+    pub fn enlarged(self) -> Ssds {
+        let mut disks = self.files.borrow_mut();
+        disks.geometry.region_count *= ENLARGEMENT;
+        disks.buckets *= ENLARGEMENT as usize;
+        let bytes = disks.geometry.file_bytes() as usize;
+        disks.files.fill_with(|| vec![0; bytes]);
+        drop(disks);
+        self
     }
 
     /// Attaches the tiers of a core's initial shards.

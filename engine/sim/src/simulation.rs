@@ -31,7 +31,7 @@ use uring::{RingHandle, Socket};
 use self::core::SimulatedCore;
 use self::late_epochs::LateEpochs;
 use self::trainer::Trainer;
-use crate::behavior::Behavior;
+use crate::behavior::{Behavior, Work};
 use crate::change_log::{ChangeLog, Plant};
 use crate::checker::Checker;
 use crate::client::Client;
@@ -250,7 +250,11 @@ fn clients(
 ) -> (Vec<Client>, Option<Trainer>) {
     let filler = workload::filler(rng, terms.large_bytes_max);
     let client = |number| {
-        let behavior = Behavior::random(rng, fault_rates);
+        let mut behavior = Behavior::random(rng, fault_rates);
+        if layout.has_chunks && behavior.work == Work::Shared {
+            let pipeline_max = behavior.pipeline_max.min(4);
+            behavior = Behavior { large_values: true, write_max: 1 << 20, read_max: 1 << 20, pipeline_max, ..behavior };
+        }
         let workload = Workload::new(number, filler.clone(), terms, layout);
         Client::new(number, behavior, workload, terms.password).planted(plant)
     };
@@ -266,7 +270,7 @@ impl Simulation {
         let mut rng = StdRng::seed_from_u64(seed);
         // The layout and features have their own generator, so they do not change a seed's clients and fault rates.
         let feature_rng = &mut Layout::rng(seed);
-        let layout = Layout::random(world, feature_rng);
+        let layout = Layout::random(world, feature_rng).of_seed(seed);
         let (mut terms, mut fault_rates) = (SimSettings::random(&mut rng), FaultRates::of(rng.random()));
         layout.adapt(&mut terms, &mut fault_rates, feature_rng);
         choose_commands(&mut terms, seed, plant, feature_rng);

@@ -31,6 +31,8 @@ const SHARED_DBS: [u8; 2] = [0, 3];
 const PRIVATE_DB_BASE: u8 = 4;
 /// Maximum clients, limited by the number of private databases.
 pub const CLIENTS_MAX: usize = 12;
+/// Slightly less than what the SSD tier stores in chunks.
+const CHUNKED_BYTES_MIN: usize = 220 * 1024;
 /// Shared keys per database that hold numbers for the most part.
 const NUMBER_KEYS: u32 = 6;
 /// The share of requests taken from the multi-core workload, in every scenario but `World::OneCore`.
@@ -378,6 +380,10 @@ impl Workload {
             3..5 if large => pick(rng, &[16_383, 16_384, 16_385, 20_000, 32_767, 32_768]),
             5 if large && rng.random_bool(0.7) => rng.random_range(16_000..150_000),
             6 if large && rng.random_bool(0.5) => self.large_bytes_max + 1,
+            7..14 if large && self.large_bytes_max > CHUNKED_BYTES_MIN => {
+                let bytes_max = pick(rng, &[3 * CHUNKED_BYTES_MIN, 3 * CHUNKED_BYTES_MIN, self.large_bytes_max]);
+                rng.random_range(CHUNKED_BYTES_MIN..=bytes_max)
+            }
             _ => rng.random_range(1..40),
         };
         self.value_of(length.min(self.large_bytes_max + 1))

@@ -34,6 +34,9 @@ const MOVING: f64 = 0.4;
 const TIGHT: f64 = 0.3;
 /// Maximum value size with an SSD tier, so that the SSD never fills up and drops items.
 const SSD_VALUE_BYTES_MAX: usize = 20_000;
+/// One in so many seeds with an SSD tier has values of megabytes, which are stored in chunks.
+const SEEDS_PER_CHUNKS: u64 = 23;
+const CHUNKED_VALUE_BYTES_MAX: usize = 4 << 20;
 
 /// The layout of the server in one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub struct Layout {
     pub map: SlotMap,
     /// Shards move from core to core.
     pub has_moves: bool,
+    /// Some values are too large for one frame of the SSD tier.
+    pub has_chunks: bool,
 }
 
 impl Layout {
@@ -61,7 +66,13 @@ impl Layout {
         };
         let shards = shard_count(cores);
         let map = SlotMap::interleaved(shards).filter(|_| world != World::OneCore && rng.random_bool(IN_TURN));
-        Layout { world, cores, shards, map: map.unwrap_or_default(), has_moves: cores > 1 && rng.random_bool(MOVING) }
+        let has_moves = cores > 1 && rng.random_bool(MOVING);
+        Layout { world, cores, shards, map: map.unwrap_or_default(), has_moves, has_chunks: false }
+    }
+
+    /// Gives the values of some seeds chunks.
+    pub fn of_seed(self, seed: u64) -> Layout {
+        Layout { has_chunks: self.has_ssd() && seed % SEEDS_PER_CHUNKS == SEEDS_PER_CHUNKS - 1, ..self }
     }
 
     /// The generator from which the layout is drawn.
@@ -99,14 +110,15 @@ impl Layout {
 
     /// The SSDs.
     pub fn ssds(&self, rng: &mut StdRng) -> Ssds {
-        match self.world {
+        let ssds = match self.world {
             World::OneCore | World::Cores | World::ManyCores => Ssds::sound(0),
             World::Ssd => Ssds::sound(self.shards),
             World::BadSsd => {
                 let is_tight = rng.random_bool(TIGHT);
                 Ssds::failing(rng, self.shards, is_tight)
             }
-        }
+        };
+        if self.has_chunks { ssds.enlarged() } else { ssds }
     }
 
     /// Adjusts the settings and fault rates to this layout.
@@ -125,6 +137,12 @@ impl Layout {
             // Disable clock jumps: an item that expires on an SSD while the clock is ahead disappears without an event,
             // and the checker would expect it again once the clock is set back.
             fault_rates.clock_steps = 0.0;
+        }
+        if self.has_chunks {
+            // So much memory that the tier's queue takes all keys at once.
+            (terms.large_bytes_max, terms.memory_bytes) = (CHUNKED_VALUE_BYTES_MAX, 4 << 30);
+            (fault_rates.buffer_count, fault_rates.buffer_bytes) = (64, 16 << 10);
+            (fault_rates.server_window, fault_rates.client_window) = (4 << 20, (1 << 20, 4 << 20));
         }
     }
 }

@@ -596,7 +596,7 @@ impl Shards {
         if is_change && holder.observers.has_recorder() && holder.note_object(shard, change, &source) {
             return Ok(true);
         }
-        if is_change || !holder.observers.tiers.is_empty() {
+        if is_change || is_new && !holder.observers.tiers.is_empty() {
             holder.observers.note(shard, &event, &source, now_ms);
         }
         if let Change::Edit { key, edit } = change

@@ -42,7 +42,7 @@ struct Options {
 fn main() -> ExitCode {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let Options { commands, elements, string_bytes, cores, rounds } = Options::parse();
-    heap::trim_spares(4 << 30, false);
+    heap::trim_spares(4 << 30, 0);
     let meter = Meter { read: cpu_ns, stopwatch: || 1 + BEGAN.elapsed().as_nanos() as u64, after_tick: return_pages };
     let mut server = LargeServer::new(cores.max(1), Size { elements, string_bytes }, meter);
     let is_chosen = |name: &str| commands.is_empty() || commands.iter().any(|it| it.eq_ignore_ascii_case(name));
