@@ -52,13 +52,13 @@ macro_rules! accounts {
 }
 
 accounts! {
-    /// Incomplete requests, open transactions and watched keys.
+    /// Incomplete requests, large ones that wait, open transactions and watched keys.
     Requests "requests" Some(16);
     /// Unread replies, and the requests that are queued behind them.
     Replies "replies" Some(16);
     /// Pub/sub messages and invalidations that clients have not read.
     Messages "messages" Some(16);
-    /// Removed values that a reply or a snapshot still refers to.
+    /// Removed values, and values from the SSD, that a reply or a snapshot still refers to.
     RemovedValues "removed_values" Some(32);
     /// Requests that wait for another core, the SSD or an origin, and the objects on their way from it.
     Pending "pending" Some(16);
@@ -74,11 +74,13 @@ accounts! {
     Links "links" Some(16);
     /// The slow log and the other command logs.
     Logs "logs" Some(32);
+    /// The buffers of freed large values, which are kept for the next ones.
+    Spares "spares" Some(16);
     /// The fixed state of each connection.
     Connections "connections" None;
     /// Version tombstones, leases, hot keys and other state about keys.
     Metadata "metadata" None;
-    /// The index and the write buffers of the SSD tier.
+    /// The index and buffers of the SSD tier, and large values on their way to or from it.
     Ssd "ssd" None;
     /// Lua states and their code, in addition to maxmemory.
     Scripts "scripts" None;

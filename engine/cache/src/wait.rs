@@ -106,6 +106,7 @@ impl WaitReason {
             | Account::Subscriptions
             | Account::Tracking
             | Account::Logs
+            | Account::Spares
             | Account::Connections
             | Account::Metadata
             | Account::Ssd

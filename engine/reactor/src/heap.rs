@@ -29,11 +29,9 @@ use tikv_jemallocator::Jemalloc;
 
 /// The smallest block that is kept as a spare. Smaller ones are kept by jemalloc's own thread cache.
 const SPARE_BYTES_MIN: usize = 32 * 1024 + 1;
-/// A core's spares may take 1 / `SPARES_DIVISOR` of its memory, up to `SPARES_BYTES_MAX`.
+/// A core's spares may always take 1 / `SPARES_DIVISOR` of its memory, which no account counts.
 const SPARES_DIVISOR: usize = 256;
-const SPARES_BYTES_MAX: usize = 64 << 20;
-/// The same if its owner charges them, which lets it keep values of megabytes.
-const CHARGED_SPARES_DIVISOR: usize = 16;
+const UNCHARGED_BYTES_MAX: usize = 64 << 20;
 const SPARE_COUNT_MAX: usize = 64;
 /// The bytes that one step returns to the kernel. Smaller blocks are freed at once.
 const RETURNED_PER_STEP_BYTES: usize = 256 * 1024;
@@ -53,7 +51,7 @@ static SETTINGS: &[u8; 83] = b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious
 thread_local! {
     // `SPARES` has no destructor and no lazy initialization, so the allocator can use it at any time.
     static SPARES: Spares = const {
-        Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0), bytes_max: Cell::new(0) }
+        Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0), charged_bytes_max: Cell::new(0) }
     };
     static RETURNING: Returning = const {
         Returning { blocks: [const { Cell::new(None) }; _], bytes: Cell::new(0), bytes_max: Cell::new(0) }
@@ -118,13 +116,13 @@ fn home_flags(layout: Layout) -> Option<c_int> {
 }
 
 /// Frees this thread's spares that have been unused since the previous call, and sets the limit on spares from
-/// `memory_bytes`, the core's share of `maxmemory`. The limit is higher if the core charges `spare_bytes`.
-pub fn trim_spares(memory_bytes: usize, is_charged: bool) {
+/// `memory_bytes`, the core's share of `maxmemory`. They may take `charged_bytes_max` more, which the core charges.
+pub fn trim_spares(memory_bytes: usize, charged_bytes_max: usize) {
     RETURNING.with(|returning| returning.bytes_max.set(memory_bytes / RETURNING_DIVISOR));
     SPARES.with(|spares| {
-        let mut room_bytes =
-            (memory_bytes / if is_charged { CHARGED_SPARES_DIVISOR } else { SPARES_DIVISOR }).min(SPARES_BYTES_MAX);
-        spares.bytes_max.set(room_bytes);
+        let uncharged_bytes = (memory_bytes / SPARES_DIVISOR).min(UNCHARGED_BYTES_MAX);
+        let mut room_bytes = uncharged_bytes + charged_bytes_max;
+        spares.charged_bytes_max.set(charged_bytes_max);
         for block in &spares.blocks {
             let Some(spare) = block.take() else { continue };
             if spare.is_old || spare.layout.size() > room_bytes {
@@ -139,9 +137,9 @@ pub fn trim_spares(memory_bytes: usize, is_charged: bool) {
     });
 }
 
-/// The size of this thread's spares.
+/// The part of this thread's spares that the core charges.
 pub fn spare_bytes() -> usize {
-    SPARES.with(|spares| spares.bytes_max.get() - spares.room_bytes.get())
+    SPARES.with(|spares| spares.charged_bytes_max.get().saturating_sub(spares.room_bytes.get()))
 }
 
 /// The bytes of freed blocks that this thread has yet to return to the kernel.
@@ -249,8 +247,8 @@ struct Spares {
     blocks: [Cell<Option<Spare>>; SPARE_COUNT_MAX],
     /// Bytes that further spares may hold.
     room_bytes: Cell<usize>,
-    /// The same if there were none.
-    bytes_max: Cell<usize>,
+    /// The last part of that room, whose use is charged.
+    charged_bytes_max: Cell<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -339,7 +337,7 @@ mod tests {
 
     /// Frees a block on a core with `memory_bytes`, and returns true if the next allocation reuses it.
     fn is_reused(memory_bytes: usize, freed_bytes: usize, wanted_bytes: usize) -> bool {
-        trim_spares(memory_bytes, false);
+        trim_spares(memory_bytes, 0);
         let [freed, wanted] = [freed_bytes, wanted_bytes].map(|bytes| Layout::array::<u8>(bytes).unwrap());
         // SAFETY: the sizes are above zero; the block is written within its size and freed once, with its layout.
         unsafe {
@@ -355,8 +353,8 @@ mod tests {
             Heap.dealloc(start, wanted);
             start
         };
-        trim_spares(memory_bytes, false);
-        trim_spares(memory_bytes, false);
+        trim_spares(memory_bytes, 0);
+        trim_spares(memory_bytes, 0);
         assert!(SPARES.with(|spares| spares.blocks.iter().all(|block| block.get().is_none())));
         spare.is_some_and(|spare| spare.start.as_ptr() == start)
     }

@@ -26,6 +26,8 @@ use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, MemoryLoad};
 
 /// The accounts are reviewed before their time if the connections' buffers have changed by this much.
 const REVIEW_AFTER_BYTES: usize = 128 * 1024;
+/// Spares take at most this fraction of the memory that is free or evictable.
+const SPARES_DIVISOR: u64 = 8;
 /// The memory of an idle connection, with an allowance for its names and its places in tables.
 const CONNECTION_BYTES: usize = size_of::<Connection>() + size_of::<Session>() + 256;
 /// Input stays in the kernel once replies take `maxmemory` divided by this, or half their bound.
@@ -74,6 +76,16 @@ impl Core {
         }
     }
 
+    /// The freed large blocks that this core may keep. They must never be the reason why a write is refused.
+    pub fn spare_bytes_max(&self) -> usize {
+        // A request that waits for its grant would keep a spare, whose pages no account has.
+        if self.pressure.has_waiting_requests {
+            return 0;
+        }
+        let obtainable_bytes = self.cache.shards.memory().obtainable_bytes() / SPARES_DIVISOR;
+        (self.cache.accounts.bounds[Account::Spares].min(obtainable_bytes) / self.mesh.core_count() as u64) as usize
+    }
+
     /// Counts this core's accounts, and charges them against the limit.
     pub(super) fn count_accounts(&mut self) {
         self.pressure.counted_bytes = self.buffer_bytes();
@@ -86,7 +98,7 @@ impl Core {
             (Account::Pending, self.mesh.held_bytes() + self.waiters.held_bytes()),
             (Account::Snapshot, self.saver.held_bytes() / self.mesh.core_count()),
             (Account::Links, self.peers.held_bytes()),
-            (Account::Ssd, if self.cache.has_tiers() { heap::spare_bytes() } else { 0 }),
+            (Account::Spares, heap::spare_bytes()),
             (Account::Connections, self.cache.client_count() * CONNECTION_BYTES),
         ] {
             own[account] = bytes as u64;

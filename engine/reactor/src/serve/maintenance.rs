@@ -207,9 +207,7 @@ impl<'a> Maintenance<'a> {
     fn end_interval(&mut self, core: &mut Core) -> bool {
         (self.housekept_us, core.idle_until_us) = (core.periodic.swept_us, 0);
         self.late_ticks.explain(core, true);
-        // A request that waits for its grant would keep a spare, whose pages no account has.
-        let is_charged = core.cache.has_tiers() && !core.pressure.has_waiting_requests;
-        heap::trim_spares(self.pacing.memory_bytes as usize / core.cache.shards.core_count(), is_charged);
+        heap::trim_spares(self.pacing.memory_bytes as usize / core.cache.shards.core_count(), core.spare_bytes_max());
         let (receives, requests) = core.ticks.traffic();
         let Counters { queued_us: waited_us, usage, .. } = self.late_ticks.counters;
         let (loans, disk_reads) = (core.loans.activity, core.disk.stats.reads);

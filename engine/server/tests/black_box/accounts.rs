@@ -44,6 +44,7 @@ drivers! {
     #[ignore = "slow"] Replication => replication,
     #[ignore = "slow"] Links => links,
     #[ignore = "slow"] Logs => logs,
+    #[ignore = "slow"] Spares => spares,
     #[ignore = "slow"] Connections => connections,
     #[ignore = "slow"] Metadata => metadata,
     #[ignore = "slow"] Ssd => ssd,
@@ -322,6 +323,16 @@ fn logs(account: Account) {
     check(&server, account, |client| {
         assert_eq!(run(client, "CONFIG SET slowlog-log-slower-than 0"), "ok");
         send(client, limit_bytes() / 8000, |_| encode(&[&["COMMAND", "INFO"][..], &[word.as_str(); 30]].concat()));
+    });
+}
+
+fn spares(account: Account) {
+    let (server, value) = (start(&[]), "v".repeat(limit_bytes() / 128));
+    check(&server, account, |client| {
+        for _ in 0..100 {
+            send(client, 4, |number| encode(&["SET", &format!("large:{number}"), &value]));
+            run(client, "DEL large:0 large:1 large:2 large:3");
+        }
     });
 }
 

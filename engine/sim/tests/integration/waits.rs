@@ -28,6 +28,7 @@ fn adds_to(account: Account, command: &str, flags: &[String]) -> bool {
         | Account::Subscriptions
         | Account::Tracking
         | Account::Logs
+        | Account::Spares
         | Account::Connections
         | Account::Metadata
         | Account::Ssd

@@ -84,6 +84,12 @@ impl Memory {
         self.admitted_bytes_max().saturating_sub(self.account.charged()).max(shared_bytes)
     }
 
+    /// The bytes that are free or evictable on all cores together.
+    pub fn obtainable_bytes(&self) -> u64 {
+        let elsewhere: u64 = self.quota.others().map(|(_, other)| other.evictable_bytes).sum();
+        self.free_bytes() + self.evictable_bytes() + elsewhere
+    }
+
     /// Whether the process exceeds the limit itself, not just the threshold, by more than eviction can free.
     pub fn is_exhausted(&self) -> bool {
         let elsewhere: u64 = self.quota.others().map(|(_, other)| other.evictable_bytes).sum();
