@@ -25,6 +25,7 @@ impl Cache {
         let (script_bytes, function_bytes) = self.scripts.used_bytes();
         let [unwritten_bytes, reading_bytes] =
             if self.fetches.is_on { self.shards.ssd_transit_bytes() } else { [0; 2] };
+        let walked_bytes = self.shards.ssd_budget().map_or(0, l2::Budget::walked_bytes) / core_count;
         for (account, bytes) in [
             (Account::Requests, self.transaction_bytes),
             (Account::Messages, self.pubsub.ledger.count()),
@@ -37,7 +38,7 @@ impl Cache {
             (Account::Logs, self.command_logs.iter().map(CommandLog::held_bytes).sum()),
             (Account::Metadata, observers.keys + hot_bytes + self.shards.local_expiry_bytes()),
             (Account::Metadata, self.shards.dictionaries().held_bytes() / core_count),
-            (Account::Ssd, self.fetches.held_bytes + unwritten_bytes + reading_bytes),
+            (Account::Ssd, self.fetches.held_bytes + unwritten_bytes + reading_bytes + walked_bytes),
         ] {
             own[account] += bytes as u64;
         }

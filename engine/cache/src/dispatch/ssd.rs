@@ -15,7 +15,9 @@ const MEMORY_DIVISOR: u64 = 8;
 const READING_DIVISOR: u64 = 5;
 /// Together with those that wait for the earlier replies of their clients, as in MGET, by this.
 const GATHERED_DIVISOR: u64 = 2;
-/// The evicted values that wait to be written, by this. Their writers wait long before that.
+/// The large values that a snapshot or a transfer is reading, by this.
+const WALKED_DIVISOR: u64 = 16;
+/// Writers that cannot wait may take the process this fraction above its limit before evicted values are dropped.
 const UNWRITTEN_DIVISOR: u64 = 4;
 /// The names of the keys that move during scans, by this.
 const MOVED_DIVISOR: u64 = 64;
@@ -54,6 +56,19 @@ impl Cache {
             is_short_of_memory: self.is_short_of_memory(),
         };
         self.shards.review_ssd_reads(room);
+        let bytes_max = self.unwritten_bytes_max();
+        self.shards.set_unwritten_bytes_max(bytes_max);
+    }
+
+    /// The limit on the evicted values that wait to be written. Eviction itself adds no memory, although several cores
+    /// may each evict a large value at once. So the limit is tight only while the process is far above its own.
+    fn unwritten_bytes_max(&self) -> usize {
+        let (limit_bytes, held_bytes) =
+            (self.memory_limit(), self.shards.memory().process_bytes() + self.unwritten_bytes());
+        // Most bytes of the requests are only announced, and wait for this very eviction.
+        let real_bytes = held_bytes.saturating_sub(self.accounts.total(Account::Requests));
+        let share_bytes = limit_bytes / UNWRITTEN_DIVISOR;
+        (if real_bytes > self.usable_bytes() + share_bytes { share_bytes } else { limit_bytes - share_bytes }) as usize
     }
 
     /// Takes a read that has to be given up, because the values of its request do not fit into memory together.
@@ -66,7 +81,8 @@ impl Cache {
 pub(super) fn maintain(cache: &mut Cache) -> bool {
     cache.shards.is_loading = cache.modes.any(cache_mode::LOADING);
     let more = cache.shards.complete_demotions() | cache.shards.advance_ssd_recount();
-    let is_behind = cache.shards.observers.has_waiting_demotions();
+    let is_writing = cache.fetches.is_on && cache.shards.ssd_transit_bytes()[0] > 0;
+    let is_behind = cache.shards.observers.has_waiting_demotions() || is_writing && cache.is_short_of_memory();
     if std::mem::replace(&mut cache.fetches.is_behind, is_behind) != is_behind {
         cache.replica_role.count_slow_ssd(is_behind);
     }
@@ -135,7 +151,8 @@ pub(super) fn apply_settings(cache: &mut Cache) {
     let limits = l2::SizeLimits {
         value_bytes: value_bytes.unwrap_or(usize::MAX),
         collection_bytes: value_bytes.unwrap_or(COLLECTION_BYTES_MAX),
-        unwritten_bytes: size(limit_bytes / UNWRITTEN_DIVISOR),
+        unwritten_bytes: cache.unwritten_bytes_max(),
+        walked_bytes: size(limit_bytes / WALKED_DIVISOR),
         moved_bytes: size(limit_bytes / MOVED_DIVISOR) / cache.shards.total_count(),
     };
     let options = SsdOptions {

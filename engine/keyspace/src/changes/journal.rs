@@ -111,6 +111,8 @@ impl Commands<'_> {
 /// The most bytes of an unfinished group that the journal holds back. It drops a larger group, and is broken once that
 /// ends, so that replicas and the AOF get its effects in one snapshot.
 const OPEN_BYTES_MAX: usize = 64 << 20;
+/// The room that is left after a long argument, so that the next few bytes do not double the buffer.
+const SPARE_BYTES: usize = 4096;
 /// The number of a group that belongs to no client command.
 const OWN_GROUP: u64 = u64::MAX;
 
@@ -204,6 +206,17 @@ impl Journal {
         begin_request(&mut self.chunk.bytes, first.len() + more.len());
         first.iter().for_each(|arg| write_arg(&mut self.chunk.bytes, arg));
         more.for_each(|arg| write_arg(&mut self.chunk.bytes, arg));
+    }
+
+    /// Appends a command with one argument, which is given in two parts.
+    pub fn push_joined(&mut self, name: &[u8], parts: [&[u8]; 2]) {
+        let (into, length) = (&mut self.chunk.bytes, parts[0].len() + parts[1].len());
+        self.group_len += usize::from(self.is_of_group);
+        into.reserve(length + SPARE_BYTES);
+        begin_request(into, 2);
+        write_arg(into, name);
+        begin_arg(into, length);
+        [parts[0], parts[1], b"\r\n"].iter().for_each(|part| into.extend_from_slice(part));
     }
 
     /// Appends a command over elements of `width` arguments each, split into several commands if it is long.
@@ -361,10 +374,18 @@ fn begin_request(into: &mut Vec<u8>, args: usize) {
     into.extend_from_slice(b"\r\n");
 }
 
-fn write_arg(into: &mut Vec<u8>, arg: &[u8]) {
+#[inline]
+fn begin_arg(into: &mut Vec<u8>, length: usize) {
     into.push(b'$');
-    write_number(into, arg.len() as u64);
+    write_number(into, length as u64);
     into.extend_from_slice(b"\r\n");
+}
+
+fn write_arg(into: &mut Vec<u8>, arg: &[u8]) {
+    if arg.len() > SPARE_BYTES {
+        into.reserve(arg.len() + SPARE_BYTES);
+    }
+    begin_arg(into, arg.len());
     into.extend_from_slice(arg);
     into.extend_from_slice(b"\r\n");
 }

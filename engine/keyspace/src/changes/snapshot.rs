@@ -114,9 +114,8 @@ impl Snapshot {
         (self.walks, self.written) = (walks.map(Some).collect(), key_tables());
     }
 
-    /// Records an item from the SSD, unless its key was in memory at the start. `value` is `None` if the record holds
-    /// it.
-    pub fn add_from_ssd(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Option<&[u8]>) {
+    /// Records an item from the SSD, unless its key was in memory at the start.
+    pub fn add_from_ssd(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
         if !contains(&self.written, key) {
             self.open.hold_dictionary(record, &self.dictionaries);
             self.open.push_from_ssd(self.databases[usize::from(key.keyspace.0)], record, value);
@@ -127,7 +126,7 @@ impl Snapshot {
     }
 
     /// Records an item that is on its way to the SSD at the start. Its key is then skipped everywhere else.
-    pub fn add_unwritten(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Option<&[u8]>) {
+    pub fn add_unwritten(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
         self.add_from_ssd(key, record, value);
         insert(&mut self.written, key, &mut self.key_set_bytes);
     }

@@ -9,7 +9,7 @@
 //! | `PINION SSD-STORE` and all others | `PING`, with `WRAPPED_PREFIX` and the encoded command | Ignore it |
 
 use item::Ban;
-use l1::Item;
+use l1::{Item, Stored};
 
 use super::journal::{Digits, Journal, request};
 use crate::rdb;
@@ -23,9 +23,15 @@ pub const WRAPPED_PREFIX: &[u8] = b"pinion-ssd ";
 /// would fail on a new command, but they run a PING.
 pub const DICTIONARIES_PREFIX: &[u8] = b"pinion-dictionaries ";
 
+/// What the payload of a string has besides its value: the type, the length and the footer.
+const PAYLOAD_EXTRA_BYTES: usize = 20;
+
 /// Encodes the command that stores an item on the SSD; `None` if it is a collection without elements.
 pub fn store_command(item: &Item<'_>) -> Option<Vec<u8>> {
     let (fields, mut payload, mut at, mut flags) = (item.record.fields(), vec![], Digits::default(), Digits::default());
+    if !matches!(item.value, Stored::Object(_)) {
+        payload.reserve(item.value.bytes().len() + PAYLOAD_EXTRA_BYTES);
+    }
     let version = rdb::write(item, 0, &mut payload)?;
     rdb::append_footer(&mut payload, version);
     let (at, flags) = (at.of(fields.expires_at_ms.unwrap_or(0)), flags.of(fields.flags.into()));
@@ -60,5 +66,5 @@ pub(crate) fn dictionaries_command(update: &[u8]) -> Vec<u8> {
 
 /// Appends an encoded command in its wrapped form.
 pub(super) fn push_wrapped(journal: &mut Journal, command: &[u8]) {
-    journal.push(&[b"PING", &[WRAPPED_PREFIX, command].concat()]);
+    journal.push_joined(b"PING", [WRAPPED_PREFIX, command]);
 }

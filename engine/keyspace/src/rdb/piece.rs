@@ -135,11 +135,14 @@ impl Piece {
         }
     }
 
-    /// Adds an item from the SSD. `value` is `None` if the record holds it.
-    pub(crate) fn push_from_ssd(&mut self, database: usize, record: Record<'_>, value: Option<&[u8]>) {
-        self.bytes.extend_from_slice(&[if value.is_some() { COPIED } else { INLINE }, database as u8 | FROM_SSD]);
-        self.bytes.extend_from_slice(record.bytes());
-        value.into_iter().for_each(|value| self.push_counted(value));
+    /// Adds an item from the SSD, where a collection is packed at any size.
+    pub(crate) fn push_from_ssd(&mut self, database: usize, record: Record<'_>, value: Stored<'_>) {
+        let form_at = self.bytes.len();
+        self.push(database | usize::from(FROM_SSD), record, value, 0);
+        if let (Stored::Inline(value), true) = (value, record.kind().is_stub()) {
+            self.bytes[form_at] = COPIED;
+            self.push_counted(value);
+        }
     }
 
     /// Call for each record that is added.

@@ -86,10 +86,12 @@ impl Shards {
                 if let Some(item) = store.read(&key, *now_ms).filter(|item| has_ssd_items && !is_banned(item.record)) {
                     let copy = ItemCopy::new(&key, item.value, item.record.fields());
                     let l1::Item { record, value, .. } = copy.item();
-                    snapshot.add_unwritten(&key, record, matches!(value, Stored::Large(_)).then(|| value.bytes()));
+                    snapshot.add_unwritten(&key, record, value);
                 }
             }
-            for l2::Item { record, value } in tier.unwritten_large(*now_ms).filter(|_| has_ssd_items) {
+            for large in tier.unwritten_large(*now_ms).filter(|_| has_ssd_items) {
+                let l2::Item { record, value } = large.item();
+                let value = value.map_or(Stored::Inline(record.value()), |_| Stored::Large(&large.value));
                 let key = Key { keyspace: record.keyspace(), place: routing.place(record.key()), bytes: record.key() };
                 if store.peek(&key, 0).is_none() {
                     snapshot.add_unwritten(&key, record, value);

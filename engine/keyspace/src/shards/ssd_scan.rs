@@ -184,7 +184,7 @@ impl Shards {
         let (now_ms, tier) = (self.observers.clock_ms, &mut self.observers.tiers[shard]);
         if scan.walk.is_none() {
             if scan.offset == 0 {
-                tier.unwritten_large(now_ms).for_each(|item| _ = visit(keyspace, item, &mut each));
+                tier.unwritten_large(now_ms).for_each(|item| _ = visit(keyspace, item.item(), &mut each));
             }
             scan.walk = tier.walk_keys(keyspace.0, scan.offset);
         }
@@ -192,6 +192,7 @@ impl Shards {
         let offset = walk.position();
         Some(Some(match tier.step(walk, now_ms) {
             Step::Item(item) => visit(keyspace, item, &mut each),
+            Step::Large(large) => visit(keyspace, large.item(), &mut each),
             Step::Outdated(record, bytes) => {
                 let is_sought = record.keyspace() == keyspace && (tier.moved.has_overflowed() || scan.is_sample);
                 scan.sought = is_sought.then(|| Sought { key: record.key().into(), offset, walk: None });
@@ -247,6 +248,7 @@ impl Shards {
         sought.walk.take_if(|(_, read_offset)| *read_offset != offset);
         match tier.step(&mut sought.walk.get_or_insert((current, offset)).0, now_ms) {
             Step::Item(item) => Some(visit(keyspace, item, &mut each)),
+            Step::Large(large) => Some(visit(keyspace, large.item(), &mut each)),
             Step::Outdated(..) | Step::Skipped(_) | Step::Done => Some(0),
             Step::Waiting => {
                 scan.sought = Some(sought);

@@ -4,7 +4,7 @@
 //! - All transfers of a core share one rate limit, and each call does a bounded slice of work.
 //! - An item for a replica or a migration is current when it is encoded, and its key is not in memory.
 
-use item::Key;
+use item::{Key, Record};
 use l1::{Item, Stored};
 use l2::{Step, Tier, Walk};
 
@@ -60,7 +60,7 @@ impl Pace {
         &mut self,
         walks: impl Iterator<Item = (&'w mut Tier, &'w mut Option<Walk>)>,
         (slice_bytes, bytes_per_second, now_ms): (usize, u64, u64),
-        mut take: impl FnMut(usize, l2::Item<'_>) -> bool,
+        mut take: impl FnMut(usize, Record<'_>, Stored<'_>) -> bool,
     ) -> Progress {
         if !self.has_credit(bytes_per_second, now_ms) {
             return Progress::Throttled;
@@ -68,11 +68,13 @@ impl Pace {
         let mut spent = 0;
         for (shard, (tier, walk)) in walks.enumerate() {
             while let Some(current) = walk.as_mut().filter(|_| spent < slice_bytes) {
+                let mut cost = |l2::Item { record, value }: l2::Item<'_>, stored: Stored<'_>| {
+                    let bytes = record.bytes().len() + value.map_or(0, <[u8]>::len);
+                    if take(shard, record, stored) { bytes } else { bytes / SKIPPED_DIVISOR }
+                };
                 spent += STEP_BYTES_MIN.max(match tier.step(current, now_ms) {
-                    Step::Item(item) => {
-                        let bytes = item.record.bytes().len() + item.value.map_or(0, <[u8]>::len);
-                        if take(shard, item) { bytes } else { bytes / SKIPPED_DIVISOR }
-                    }
+                    Step::Item(item) => cost(item, Stored::Inline(item.value.unwrap_or(item.record.value()))),
+                    Step::Large(large) => cost(large.item(), Stored::Large(&large.value)),
                     Step::Outdated(..) => 0,
                     Step::Skipped(bytes) => bytes / SKIPPED_DIVISOR,
                     Step::Waiting => break,
@@ -129,7 +131,7 @@ impl Shards {
             return Progress::Ready;
         };
         let progress =
-            pace.advance(observers.tiers.iter_mut().zip(&mut *walks), (MIGRATION_SLICE_BYTES, 0, 0), |_, _| {
+            pace.advance(observers.tiers.iter_mut().zip(&mut *walks), (MIGRATION_SLICE_BYTES, 0, 0), |_, _, _| {
                 keys.count += 1;
                 false
             });
@@ -144,7 +146,7 @@ impl Shards {
         let limits = (SLICE_BYTES, rate, observers.clock_ms);
         let Some((snapshot, tiers)) = observers.snapshot_and_tiers() else { return Progress::Done };
         let mut walks = std::mem::take(&mut snapshot.walks);
-        let progress = pace.advance(tiers.iter_mut().zip(&mut walks), limits, |_, l2::Item { record, value }| {
+        let progress = pace.advance(tiers.iter_mut().zip(&mut walks), limits, |_, record, value| {
             let key = Key { keyspace: record.keyspace(), place: routing.place(record.key()), bytes: record.key() };
             snapshot.add_from_ssd(&key, record, value);
             true
@@ -171,18 +173,18 @@ impl Shards {
         let walks = observers.tiers.iter_mut().zip(observers.resends.iter_mut().map(|resend| &mut resend.walk));
         let limits = (SLICE_BYTES, ssd_options.transfer_bytes_per_second, observers.clock_ms);
         let mut commands = Vec::new();
-        let progress = pace.advance(walks, limits, |shard, item| {
-            let (keyspace, bytes) = (item.record.keyspace(), item.record.key());
+        let progress = pace.advance(walks, limits, |shard, record, value| {
+            let (keyspace, bytes) = (record.keyspace(), record.key());
             let key = Key { keyspace, place: routing.place(bytes), bytes };
             let is_in_stream =
                 shards[shard].store.peek(&key, 0).is_some() && !observers.demotions[shard].contains(&key);
             // A larger value would exceed the replicas' output buffer limit, and cause another full sync.
-            let fits = item.value.is_none_or(|value| value.len() <= ssd_options.streamed_bytes_max);
+            let fits = value.bytes().len() <= ssd_options.streamed_bytes_max;
             *transfer_drops += u64::from(!fits && !is_in_stream);
-            let command = (fits && !is_in_stream).then(|| store_command(decompressor, item)).flatten();
+            let command = (fits && !is_in_stream).then(|| store_command(decompressor, record, value)).flatten();
             command.map(|command| commands.push((database_of(databases, keyspace), command))).is_some()
         });
-        commands.iter().for_each(|(database, command)| observers.journal_ssd_command(Some(*database), command));
+        commands.into_iter().for_each(|(database, command)| observers.journal_ssd_command(Some(database), &command));
         progress == Progress::Ready
     }
 
@@ -196,7 +198,7 @@ impl Shards {
         }
         let now_ms = observers.clock_ms;
         let Some((tier, expiries)) = observers.tier_and_expiries(shard) else { return false };
-        let mut id_in_memory = |record: item::Record<'_>| {
+        let mut id_in_memory = |record: Record<'_>| {
             let key = Key { keyspace: record.keyspace(), place: routing.place(record.key()), bytes: record.key() };
             let is_in_memory = shards[shard].store.peek(&key, 0).is_some();
             if expiries.is_complete && !is_in_memory {
@@ -237,13 +239,17 @@ impl Shards {
             tiers.map(|(shard, tier)| is_migrating(shard).then(|| tier.walk_items())).collect()
         });
         let limits = (MIGRATION_SLICE_BYTES, ssd_options.transfer_bytes_per_second, observers.clock_ms);
-        pace.advance(observers.tiers.iter_mut().zip(walks.iter_mut()), limits, |shard, item| {
-            let (keyspace, bytes) = (item.record.keyspace(), item.record.key());
+        pace.advance(observers.tiers.iter_mut().zip(walks.iter_mut()), limits, |shard, record, value| {
+            let (keyspace, bytes) = (record.keyspace(), record.key());
             let key = Key { keyspace, place: routing.place(bytes), bytes };
             let is_wanted = keyspace == databases[0]
                 && positions.binary_search(&key.place.slot).is_ok()
                 && shards[shard].store.peek(&key, 0).is_none();
-            is_wanted.then(|| store_command(decompressor, item)).flatten().map(|command| items.push(command)).is_some()
+            is_wanted
+                .then(|| store_command(decompressor, record, value))
+                .flatten()
+                .map(|command| items.push(command))
+                .is_some()
         });
         let left_bytes = walks.iter().flatten().map(Walk::left_bytes).reduce(|sum, bytes| sum + bytes);
         Some(UnsentSsdItems { items, bans: unsent.take_ssd_bans(), left_bytes })
@@ -264,8 +270,13 @@ impl Shards {
     }
 }
 
-fn store_command(decompressor: &mut compression::Decompressor, item: l2::Item<'_>) -> Option<Vec<u8>> {
-    let mut buffer = Vec::new();
+fn store_command(
+    decompressor: &mut compression::Decompressor,
+    record: Record<'_>,
+    value: Stored<'_>,
+) -> Option<Vec<u8>> {
+    let value = Some(value.bytes()).filter(|_| record.kind().is_stub());
+    let (item, mut buffer) = (l2::Item { record, value }, Vec::new());
     let l2::Item { record, value } = super::compress::plain(decompressor, item, &mut buffer)?;
     ssd_commands::store_command(&Item { record, value: Stored::Inline(value.unwrap_or(record.value())), frequency: 0 })
 }

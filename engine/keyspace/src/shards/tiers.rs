@@ -118,6 +118,13 @@ impl Shards {
         self.observers.tiers.iter_mut().for_each(|tier| tier.set_limits(options.limits));
     }
 
+    /// Changes the one limit that follows the use of memory.
+    pub fn set_unwritten_bytes_max(&mut self, bytes: usize) {
+        if std::mem::replace(&mut self.ssd_options.limits.unwritten_bytes, bytes) != bytes {
+            self.set_ssd_options(self.ssd_options);
+        }
+    }
+
     /// Advances the tiers' writes and reclaim. Call it with each tick.
     pub fn advance_tiers(&mut self) {
         for tier in &mut self.observers.tiers {

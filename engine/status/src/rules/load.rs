@@ -118,7 +118,7 @@ pub(super) fn ssd_dropping(status: &Status) -> Option<Problem> {
         (
             ssd.oversized,
             "they are too large",
-            "Raise `l2-max-value-size`, or `l2-size`: a value must fit half a shard's file.",
+            "Raise `l2-max-value-size` if you have set it, or `l2-size`: a value must fit half a shard's file.",
         ),
         (ssd.displaced, "its index is full", "Lower `l2-item-size`, and start once with `--l2-reset yes`."),
         (ssd.late, "the disk is too slow", "Raise `maxmemory` or `l2-seen-min`, or add a disk to `l2-path`."),

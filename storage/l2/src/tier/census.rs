@@ -170,7 +170,7 @@ impl Tier {
                 Some(item.record.bytes().len() + item.value.map_or(0, <[u8]>::len))
             }
             Step::Skipped(bytes) => Some(bytes),
-            Step::Outdated(..) | Step::Waiting => None,
+            Step::Large(_) | Step::Outdated(..) | Step::Waiting => None,
             Step::Done => {
                 self.census.rests_until_ms = now_ms + now_ms.saturating_sub(began_ms + BRIEF_MS) * REST_FACTOR;
                 return Some(0);

@@ -16,6 +16,7 @@ use item::Record;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Item, Tier};
+use crate::budget::Reservation;
 use crate::frame::{FRAME_BYTES_MAX, Frame, Part};
 use crate::slot::Slot;
 use crate::stream::Kind;
@@ -47,8 +48,25 @@ impl LargeItem {
         Item { record, value: (!self.value.is_empty()).then_some(&self.value) }
     }
 
+    pub(super) fn holding(self, room: Option<Reservation>) -> LargeItem {
+        let Some(room) = room else { return self };
+        LargeItem { value: Bytes::from_owner(Reserved { value: self.value, _room: room }), ..self }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.record.len() + self.value.len()
+    }
+}
+
+/// A value that keeps its room for as long as anybody refers to it.
+struct Reserved {
+    value: Bytes,
+    _room: Reservation,
+}
+
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.value
     }
 }
 
@@ -137,6 +155,8 @@ pub struct SizeLimits {
     pub collection_bytes: usize,
     /// The items that wait to be written, in all tiers of the `Budget`. One may always wait.
     pub unwritten_bytes: usize,
+    /// The large values that walks hold, in all tiers of the `Budget`. One always fits.
+    pub walked_bytes: usize,
     /// The names of the keys that have moved during a scan.
     pub moved_bytes: usize,
 }

@@ -116,9 +116,12 @@ impl Queue {
 
 impl Tier {
     /// The valid items of the queue, which a walk that begins now does not find.
-    pub fn unwritten_large(&self, now_ms: u64) -> impl Iterator<Item = Item<'_>> {
-        let items = self.queue.items.iter().map(|it| (it.item.item(), it.epoch));
-        items.filter(move |(item, epoch)| self.is_alive(*epoch, item.record, now_ms)).map(|(item, _)| item)
+    pub fn unwritten_large(&self, now_ms: u64) -> impl Iterator<Item = &LargeItem> {
+        self.queue
+            .items
+            .iter()
+            .filter(move |it| self.is_alive(it.epoch, it.item.item().record, now_ms))
+            .map(|it| &it.item)
     }
 
     /// The size of the items in the queue. `held_bytes` does not include it.

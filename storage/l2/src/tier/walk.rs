@@ -8,6 +8,7 @@
 //!   Only a point-in-time walk also yields the values that keys had when it began.
 //! - A walk covers what was buffered or written when it began. It misses items that reclaim moves meanwhile, unless
 //!   it is that of a backup. A scan finds those among the `MovedKeys`.
+//! - The large values of all walks share a limit. A walk waits for room before it reads the first chunk.
 //! - A walk of current items first waits for the items that were in the queue.
 
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ use item::Record;
 use super::large::{self, Assembly, LargeItem};
 use super::reads::Page;
 use super::{Item, Tier};
+use crate::budget::Reservation;
 use crate::frame::{self, Part};
 use crate::geometry::{BLOCK_BYTES, UNIT_BYTES, whole_blocks};
 use crate::shared::KEYSPACES_MAX;
@@ -31,11 +33,13 @@ const PAGE_BYTES: usize = 64 * 1024;
 pub enum Step<'a> {
     /// An item. In a walk of keys, a large value has only its first bytes.
     Item(Item<'a>),
+    /// An item that was stored in chunks. Other walks may wait until its value is dropped.
+    Large(LargeItem),
     /// In a walk of keys: an item that has since been changed, deleted or dropped from the index, and its size.
     Outdated(Record<'a>, usize),
     /// This many bytes held nothing to yield.
     Skipped(usize),
-    /// A disk operation has to complete first.
+    /// A disk operation has to complete first, or another walk has to release a large value.
     Waiting,
     /// The walk has ended.
     Done,
@@ -66,6 +70,7 @@ struct Chunked {
     head: (u64, u64),
     /// The chunk that is being read, and its generation.
     chunk: Option<(Slot, u64, Page)>,
+    room: Option<Reservation>,
 }
 
 /// The position of a walk in one tier.
@@ -78,8 +83,6 @@ pub struct Walk {
     page_at: u64,
     read: Option<Page>,
     chunked: Option<Chunked>,
-    /// The large item that the last step has yielded.
-    large: Option<LargeItem>,
     resume_at: u64,
     /// The number of the last queued item that has to be written before the walk begins.
     awaited: Option<u64>,
@@ -99,8 +102,8 @@ impl Walk {
     }
 
     fn new(yields: Yields, spans: VecDeque<Span>) -> Walk {
-        let (page, read, chunked, large, awaited) = (Vec::new(), None, None, None, None);
-        Walk { yields, spans, page, page_at: 0, read, chunked, large, resume_at: 0, awaited, is_in_chunks: false }
+        let (page, read, chunked, awaited) = (Vec::new(), None, None, None);
+        Walk { yields, spans, page, page_at: 0, read, chunked, resume_at: 0, awaited, is_in_chunks: false }
     }
 }
 
@@ -243,7 +246,6 @@ impl Tier {
 
     /// Takes one step of a walk that this tier began: at most one frame.
     pub fn step<'w>(&mut self, walk: &'w mut Walk, now_ms: u64) -> Step<'w> {
-        walk.large = None;
         if self.errors.is_off {
             return Step::Done;
         }
@@ -282,8 +284,10 @@ impl Tier {
         let epoch = |record: &Record<'_>| frame.epoch.wrapping_add(self.ignored_flushes(yields, record.keyspace().0));
         let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(epoch(record), *record, now_ms));
         let is_yielded = self.is_yielded(yields, frame.id, (span.at, span.generation));
-        let record = record.filter(|_| frame.part != Part::Head || !is_yielded || self.has_all_chunks(&frame));
+        let lacks_chunks = record.is_some() && frame.part == Part::Head && is_yielded && !self.has_all_chunks(&frame);
+        let record = record.filter(|_| !lacks_chunks);
         if yields == Yields::Recounted && is_yielded && frame.part != Part::Chunk {
+            self.stats.evicted += u64::from(lacks_chunks);
             self.recount_frame(&frame, span.at, record);
         }
         let Some(record) = record.filter(|_| frame.part != Part::Chunk) else { return Step::Skipped(frame.bytes) };
@@ -295,8 +299,13 @@ impl Tier {
             }
             (true, _, Part::Head) => {
                 let (head, keyspace) = ((span.at, span.generation), record.keyspace().0);
-                walk.chunked =
-                    Assembly::begin(&frame).map(|assembly| Chunked { assembly, keyspace, head, chunk: None });
+                walk.chunked = Assembly::begin(&frame).map(|assembly| Chunked {
+                    assembly,
+                    keyspace,
+                    head,
+                    chunk: None,
+                    room: None,
+                });
                 Step::Skipped(frame.bytes)
             }
             (true, _, Part::Whole | Part::Chunk) => Step::Item(Item { record, value: frame.value }),
@@ -342,7 +351,7 @@ impl Tier {
     }
 
     /// Reads the next chunk of a large value, and yields the value once it is complete.
-    fn step_chunked<'w>(&mut self, walk: &'w mut Walk, mut chunked: Chunked, now_ms: u64) -> Step<'w> {
+    fn step_chunked(&mut self, walk: &mut Walk, mut chunked: Chunked, now_ms: u64) -> Step<'static> {
         if let Some((slot, generation, read)) = chunked.chunk.take() {
             let mut page = match take_page(read) {
                 Ok(page) => page,
@@ -362,12 +371,18 @@ impl Tier {
         if chunked.assembly.is_complete() {
             let flushes = self.ignored_flushes(walk.yields, chunked.keyspace);
             chunked.assembly.epoch = chunked.assembly.epoch.wrapping_add(flushes);
-            walk.large = self.assembled(chunked.assembly, now_ms);
-            return walk.large.as_ref().map_or(Step::Skipped(0), |large| Step::Item(large.item()));
+            let item = self.assembled(chunked.assembly, now_ms);
+            return item.map_or(Step::Skipped(0), |item| Step::Large(item.holding(chunked.room)));
         }
         let Some((slot, generation)) = self.next_chunk(&chunked.assembly) else { return Step::Skipped(0) };
-        let chunk = Some((slot, generation, self.read_page(self.extent_of(slot))));
-        walk.chunked = Some(Chunked { chunk, ..chunked });
+        let (is_for_snapshot, sizes) =
+            (walk.yields == Yields::ItemsAtStart, [chunked.assembly.length, self.limits.walked_bytes]);
+        chunked.room = chunked.room.or_else(|| self.admission.budget.reserve(is_for_snapshot, sizes, now_ms));
+        if let Some(room) = &chunked.room {
+            room.note_progress(now_ms);
+            chunked.chunk = Some((slot, generation, self.read_page(self.extent_of(slot))));
+        }
+        walk.chunked = Some(chunked);
         Step::Waiting
     }
 

@@ -187,7 +187,7 @@ fn a_burst_waits_for_the_disk_and_a_walk_for_the_burst() {
     let (mut walk, mut count) = (rig.tier.walk_items(), 0);
     loop {
         match rig.tier.step(&mut walk, rig.now_ms) {
-            l2::Step::Item(_) => count += 1,
+            l2::Step::Item(_) | l2::Step::Large(_) => count += 1,
             l2::Step::Done => break,
             _ => _ = rig.settle(),
         }

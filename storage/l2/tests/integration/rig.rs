@@ -93,7 +93,13 @@ pub fn small() -> TierOptions {
 }
 
 pub fn limits(value_bytes: usize) -> l2::SizeLimits {
-    l2::SizeLimits { value_bytes, collection_bytes: value_bytes, unwritten_bytes: 4 * value_bytes, moved_bytes: 1000 }
+    l2::SizeLimits {
+        value_bytes,
+        collection_bytes: value_bytes,
+        unwritten_bytes: 4 * value_bytes,
+        walked_bytes: 0,
+        moved_bytes: 1000,
+    }
 }
 
 /// Opens a tier as a starting process does.

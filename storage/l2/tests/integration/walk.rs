@@ -34,6 +34,7 @@ fn finish(rig: &mut Rig, walk: &mut Walk, mut meanwhile: impl FnMut(&mut Rig, us
     loop {
         match rig.tier.step(walk, rig.now_ms) {
             Step::Item(item) => assert!(found.insert(item.record.key().to_vec(), value_of(&item)).is_none()),
+            Step::Large(it) => assert!(found.insert(it.item().record.key().to_vec(), it.value.to_vec()).is_none()),
             Step::Outdated(..) | Step::Skipped(_) => {}
             Step::Waiting => {
                 rig.settle();
@@ -114,6 +115,7 @@ fn walks_of_keys_continue_from_any_position() {
         loop {
             match rig.tier.step(&mut walk, rig.now_ms) {
                 Step::Item(item) => break keys.push(item.record.key().to_vec()),
+                Step::Large(_) => panic!("a walk of keys reads no chunks"),
                 Step::Outdated(..) | Step::Skipped(_) => {}
                 Step::Waiting => _ = rig.settle(),
                 Step::Done => break,
