@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,8 @@ pub trait Simulation: SimulatedNetwork {
     fn sleeper(&self) -> fn(Duration);
     /// Runs other threads until `is_ready` returns true, or `timeout` has passed.
     fn wait(&self, timeout: Duration, is_ready: &mut dyn FnMut() -> bool);
+    /// Like `wait`, for a condition that only an event on one of `descriptors` can change.
+    fn wait_for_events(&self, descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool);
     /// Starts a thread.
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>);
     /// Runs `side` on a new thread and `main` on this one, and returns when both have.

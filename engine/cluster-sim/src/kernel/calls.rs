@@ -59,7 +59,7 @@ fn transfer(
         |result: &io::Result<usize>| result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
     let mut result = call();
     if would_block(&result) && !SockRef::from(socket).nonblocking()? {
-        threads::wait(timeout.unwrap_or(FOREVER), &mut || {
+        threads::wait_for_events(&[socket.as_fd()], timeout.unwrap_or(FOREVER), &mut || {
             result = call();
             !would_block(&result)
         });
@@ -100,6 +100,10 @@ impl Simulation for Kernel {
         threads::wait(timeout, is_ready);
     }
 
+    fn wait_for_events(&self, descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+        threads::wait_for_events(descriptors, timeout, is_ready);
+    }
+
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) {
         ProcessId::current().spawn(name, run);
     }
@@ -116,7 +120,7 @@ impl Simulation for Kernel {
             }));
             LOOP_EXIT.set(None);
             let Some((epoll, timeout)) = sleep else { return };
-            threads::wait(timeout, &mut || is_readable(epoll));
+            threads::wait_for_events(&[epoll], timeout, &mut || is_readable(epoll));
         }
     }
 

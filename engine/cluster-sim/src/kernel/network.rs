@@ -15,7 +15,7 @@ use std::io::{self, Read, Write};
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Range;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use environment::FOREVER;
@@ -24,7 +24,7 @@ use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
 use super::host::{HostId, now};
 use super::random::random;
-use super::threads::ProcessId;
+use super::threads::{self, ProcessId};
 
 const LATENCY_US: Range<u64> = 50..300;
 const PACKET_BYTES: usize = 64 << 10;
@@ -33,6 +33,9 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// When a packet is offered again to a full socket, and to a host that cannot be reached.
 const FULL_RETRY: Duration = Duration::from_millis(2);
 const RETRANSMIT_MS: Range<u64> = 20..200;
+
+/// Marks the events of a process's own descriptor. The others are those of an `End`.
+const WATCHED: u64 = 1 << 63;
 
 /// What is wrong with the packets from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +94,6 @@ pub fn reset_connections(process: ProcessId) {
             .filter(|end| end.process == process)
             .for_each(|end| _ = end.socket.shutdown(Shutdown::Both));
     });
-    process.wake();
 }
 
 pub(super) fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
@@ -122,7 +124,7 @@ pub(super) fn connect(address: SocketAddr) -> Option<io::Result<OwnedFd>> {
             // The backlog is full.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
             Err(_) => return refused,
-            Ok(()) => peer.wake(),
+            Ok(()) => {}
         }
         let (socket, connecting) = Socket::pair(Domain::UNIX, Type::STREAM, None).expect("descriptors are free");
         let source = SocketAddr::new(address.ip(), 40_000 + (network.end_count % 20_000) as u16);
@@ -140,33 +142,57 @@ pub(super) fn addresses(socket: BorrowedFd<'_>) -> Option<(SocketAddr, SocketAdd
     Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
 }
 
-/// Takes what the processes have sent.
+/// Reports the events of a descriptor to the threads that wait for it, until it is closed.
+pub(super) fn watch(descriptor: BorrowedFd<'_>) {
+    let data = epoll::EventData::new_u64(WATCHED | descriptor.as_raw_fd() as u64);
+    let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
+    match NETWORK.with_borrow(|network| epoll::add(&network.epoll, descriptor, data, flags)) {
+        Ok(()) | Err(rustix::io::Errno::EXIST) => {}
+        Err(error) => panic!("cannot watch a descriptor: {error}"),
+    }
+}
+
+/// Takes what the processes have sent, and wakes the threads whose descriptors have events.
 pub(super) fn collect() {
     NETWORK.with_borrow_mut(|network| {
-        let mut room = [MaybeUninit::uninit(); 256];
-        let (events, _) = epoll::wait(&network.epoll, &mut room, Some(&Timespec::default())).expect("it does not wait");
-        events.sort_unstable_by_key(|event| event.data.u64());
-        events.iter().for_each(|event| network.read(event.data.u64()));
+        let mut room = [MaybeUninit::uninit(); 1024];
+        // Reading an end makes room in its process's socket, which is another event.
+        let mut has_read = true;
+        while std::mem::take(&mut has_read) {
+            let (events, _) =
+                epoll::wait(&network.epoll, &mut room, Some(&Timespec::default())).expect("it does not wait");
+            events.sort_unstable_by_key(|event| event.data.u64());
+            for id in events.iter().map(|event| event.data.u64()) {
+                if id & WATCHED == 0 {
+                    network.read(id);
+                    has_read = true;
+                } else {
+                    threads::wake_for((id ^ WATCHED) as RawFd);
+                }
+            }
+        }
     });
 }
 
 /// Delivers the packets that are due, and returns when the next one is.
 pub(super) fn deliver() -> Duration {
-    NETWORK.with_borrow_mut(|network| {
-        while let Some(&(at, id)) = network.arrivals.first() {
-            if at > now() {
-                return at;
-            }
-            network.arrivals.pop_first();
+    let next = || NETWORK.with_borrow(|network| network.arrivals.first().map_or(FOREVER, |(at, _)| *at));
+    while next() <= now() {
+        NETWORK.with_borrow_mut(|network| {
+            let (_, id) = network.arrivals.pop_first().expect("one is due");
+            let was_full = network.ends[&id].sent_bytes >= WINDOW_BYTES;
             let next = network.deliver(id);
             network.arrivals.extend(next.map(|at| (at, id)));
-            network.read(id);
-            if [id, id ^ 1].iter().all(|id| network.ends[id].has_ended && network.ends[id].sent.is_empty()) {
-                [id, id ^ 1].iter().filter_map(|id| network.ends.remove(id)).for_each(|end| end.process.wake());
+            if was_full {
+                network.read(id);
             }
-        }
-        FOREVER
-    })
+            if [id, id ^ 1].iter().all(|id| network.ends[id].has_ended && network.ends[id].sent.is_empty()) {
+                [id, id ^ 1].iter().for_each(|id| _ = network.ends.remove(id));
+            }
+        });
+        collect();
+    }
+    next()
 }
 
 impl Network {
@@ -201,7 +227,6 @@ impl Network {
             self.arrivals.extend(end.sent.is_empty().then_some((at, id)));
             end.sent.push_back((at, self.buffer[..count].to_vec()));
             (end.sent_bytes, end.has_ended) = (end.sent_bytes + count, count == 0);
-            end.process.wake();
         }
     }
 
@@ -226,7 +251,6 @@ impl Network {
                 packet.len()
             }
         };
-        to.process.wake();
         let from = self.ends.get_mut(&id)?;
         from.sent_bytes -= from.sent[0].1.drain(..count).len();
         from.sent.pop_front_if(|(_, packet)| packet.is_empty());

@@ -1,11 +1,12 @@
 //! Processes and their threads, which are coroutines. A thread runs, in no time, until it waits.
 //!
-//! Invariant: a waiting thread checks its condition again whenever another thread of its process has run, or a packet
-//! has arrived for that process.
+//! Invariant: a thread that waits for descriptors checks its condition again after each event on one of them. Any other
+//! waiting thread does whenever another thread of its process has run.
 
 use std::cell::{Cell, RefCell};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::ptr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,6 +36,8 @@ struct Process {
 struct Pause {
     until: Duration,
     has_condition: bool,
+    /// The condition depends only on the thread's `descriptors`.
+    awaits_events: bool,
     /// It has done more than check its condition.
     has_run: bool,
 }
@@ -45,6 +48,7 @@ struct Thread {
     /// `None` while it runs. It is never unwound: a killed process runs no destructors.
     body: Option<ManuallyDrop<Coroutine<(), Pause, ()>>>,
     pause: Pause,
+    descriptors: Vec<RawFd>,
     stalled_until: Duration,
     /// When it runs next.
     due: Duration,
@@ -56,6 +60,8 @@ thread_local! {
     static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     static CURRENT: Cell<ProcessId> = const { Cell::new(ProcessId(0)) };
     static YIELDER: Cell<*const Yielder<(), Pause>> = const { Cell::new(ptr::null()) };
+    /// The descriptors that the running thread is about to wait for.
+    static AWAITED: RefCell<Vec<RawFd>> = const { RefCell::new(Vec::new()) };
     static DIGEST: RefCell<DefaultHasher> = RefCell::default();
 }
 
@@ -92,8 +98,10 @@ impl ProcessId {
             process.stalls.push((prefix, now() + time));
         });
         self.each_thread(|thread| thread.stalled_until = self.stalled_until(&thread.name));
-        self.each_thread(|thread| thread.due = thread.pause.until.max(thread.stalled_until));
-        self.wake();
+        self.each_thread(|thread| {
+            let until = if thread.pause.has_condition { Duration::ZERO } else { thread.pause.until };
+            thread.due = until.max(thread.stalled_until);
+        });
     }
 
     /// Stalls all threads, and stops the host's `CLOCK_MONOTONIC` meanwhile.
@@ -108,9 +116,9 @@ impl ProcessId {
     }
 
     /// Makes its threads check their conditions.
-    pub(super) fn wake(self) {
+    fn wake(self) {
         self.each_thread(|thread| {
-            if thread.pause.has_condition {
+            if thread.pause.has_condition && !thread.pause.awaits_events {
                 thread.due = thread.stalled_until;
             }
         });
@@ -124,7 +132,8 @@ impl ProcessId {
         });
         let (body, due, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
         THREADS.with_borrow_mut(|all| {
-            all.push(Thread { process: self, name, body, pause: Pause::default(), stalled_until: due, due })
+            let (pause, descriptors) = Default::default();
+            all.push(Thread { process: self, name, body, pause, descriptors, stalled_until: due, due })
         });
     }
 
@@ -149,15 +158,23 @@ pub fn spawn(run: impl FnOnce() + 'static) {
 
 /// Lets simulated time pass.
 pub fn sleep(time: Duration) {
-    suspend(Pause { until: now() + time, has_condition: false, has_run: true });
+    suspend(Pause { until: now() + time, has_run: true, ..Pause::default() });
 }
 
 /// Waits for a condition. A wait with a timeout always lets other threads run first, so that no loop stops the time.
 pub(super) fn wait(timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-    let mut pause = Pause { until: now() + timeout, has_condition: true, has_run: true };
+    wait_for_events(&[], timeout, is_ready);
+}
+
+/// Like `wait`. If there are `descriptors`, only their events can change the condition.
+pub(super) fn wait_for_events(descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+    let awaits_events = !descriptors.is_empty();
+    let mut pause = Pause { until: now() + timeout, has_condition: true, awaits_events, has_run: true };
     if timeout == FOREVER && is_ready() {
         return;
     }
+    descriptors.iter().for_each(|descriptor| super::network::watch(*descriptor));
+    AWAITED.with_borrow_mut(|all| descriptors.iter().for_each(|it| all.push(it.as_raw_fd())));
     loop {
         suspend(pause);
         if is_ready() || now() >= pause.until {
@@ -185,6 +202,14 @@ fn suspend(pause: Pause) {
     // yielder lives.
     unsafe { yielder.as_ref() }.expect("only a simulated thread can wait").suspend(pause);
     YIELDER.set(yielder);
+}
+
+/// Makes the threads that wait for a descriptor check their conditions.
+pub(super) fn wake_for(descriptor: RawFd) {
+    THREADS.with_borrow_mut(|all| {
+        let waiting = all.iter_mut().filter(|thread| thread.descriptors.contains(&descriptor));
+        waiting.for_each(|thread| thread.due = thread.stalled_until);
+    });
 }
 
 /// Lists the threads that can run now, and returns when the next one can.
@@ -218,6 +243,12 @@ pub(super) fn resume(index: usize) -> bool {
         };
         let thread = &mut all[index];
         (thread.body, thread.pause, thread.due) = (Some(body), pause, pause.until.max(thread.stalled_until));
+        if pause.has_run {
+            thread.descriptors.clear();
+            AWAITED.with_borrow_mut(|awaited| thread.descriptors.append(awaited));
+            // An event may have preceded the wait.
+            thread.due = if pause.has_condition { thread.stalled_until } else { thread.due };
+        }
         pause.has_run
     });
     if has_run {
