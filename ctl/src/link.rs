@@ -12,6 +12,8 @@ use crate::address::Address;
 use crate::failure::{Failure, Kind};
 use crate::target::{Target, with_option_names};
 
+/// How the failure for a server whose admin thread gets no CPU ends.
+pub const IS_STARVED: &str = "but its host has no CPU left for its status";
 /// How the failure for a Pinion that is too old ends.
 pub const IS_OLDER: &str = "runs an older Pinion without PINION STATUS; upgrade it, or use redis-cli";
 /// A plain INFO lacks the section of the SSD tier.
@@ -202,6 +204,9 @@ fn explain_reply(address: &Address, reply: &str) -> Failure {
         ("NOPERM", why) => Kind::Login.because(format!("{address} denies access: {why}; grant it with ACL SETUSER")),
         ("ERR", why) if why.starts_with("max number of clients") => {
             Kind::Unreachable.because(format!("{address} accepts no more clients; raise maxclients"))
+        }
+        ("TRYAGAIN", why) if why.starts_with("the last status sample") => {
+            Kind::Unreachable.because(format!("{address} answers requests, {IS_STARVED}"))
         }
         ("ERR", why) => Kind::Refused.because(format!("{address} refuses: {why}")),
         _ => Kind::Refused.because(format!("{address} refuses: {reply}")),

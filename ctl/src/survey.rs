@@ -29,11 +29,12 @@ pub fn one(target: &Target) -> Result<Report, Failure> {
 /// Asks the other nodes that `first`, the report of `target`, lists. Its own answer comes first.
 pub fn cluster(target: &Target, first: Report) -> Vec<Answer> {
     let cluster = first.status.cluster.clone().unwrap_or_default();
+    let target = target.clone().in_cluster(&cluster);
     let (own, others): (Vec<Node>, Vec<Node>) = cluster.nodes.into_iter().partition(|node| node.id == cluster.myself);
     // A node that has met no other does not know its address.
     let address = own.into_iter().map(|node| node.address).find(|address| !address.starts_with(':'));
     let address = address.unwrap_or_else(|| target.address.to_string());
-    let targets = others.iter().map(|node| target_of(target, node));
+    let targets = others.iter().map(|node| target_of(&target, node));
     let reports = all(&targets.collect::<Vec<_>>());
     let answers = others.into_iter().zip(reports).map(|(it, report)| Answer { id: it.id, address: it.address, report });
     [Answer { id: cluster.myself, address, report: Ok(first) }].into_iter().chain(answers).collect()

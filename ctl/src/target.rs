@@ -12,6 +12,8 @@ use crate::address::{Address, DEFAULT_HOST, DEFAULT_PORT, Url, parse_port, split
 use crate::arguments::Connection;
 use crate::failure::{Failure, Kind};
 
+/// The least that a node of a cluster gets for a reply, unless `--timeout` is given.
+const REPLY_TIMEOUT: cluster::Deadline = cluster::Deadline::new(0, 30);
 const PASSWORD_BYTES_MAX: u64 = 16 * 1024;
 /// The system's CA certificates on Debian, Red Hat and Alpine.
 const SYSTEM_AUTHORITIES: [&str; 3] =
@@ -29,6 +31,7 @@ pub struct Target {
     pub tls: Option<Arc<tls::Config>>,
     pub server_name: Option<String>,
     pub timeout: Duration,
+    is_timeout_given: bool,
 }
 
 impl Target {
@@ -54,7 +57,21 @@ impl Target {
         let is_tls = options.tls || is_implied || given.as_ref().is_some_and(|url| url.is_tls);
         let tls = is_tls.then(|| load_tls(options)).transpose()?;
         let address = given.map_or(local, |url| url.address);
-        Ok(Target { address, user, password, tls, server_name: options.sni.clone(), timeout })
+        Ok(Target {
+            address,
+            user,
+            password,
+            tls,
+            server_name: options.sni.clone(),
+            timeout,
+            is_timeout_given: options.timeout.is_some(),
+        })
+    }
+
+    /// Lengthens a default timeout for a cluster with a long node timeout.
+    pub fn in_cluster(self, cluster: &status::Cluster) -> Target {
+        let least = REPLY_TIMEOUT.of(Duration::from_millis(cluster.node_timeout_ms));
+        Target { timeout: if self.is_timeout_given { self.timeout } else { self.timeout.max(least) }, ..self }
     }
 
     /// Another node of the same cluster, with the same login.

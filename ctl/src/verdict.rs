@@ -5,7 +5,7 @@ use status::text::plural;
 use status::{Problem, Severity};
 
 use crate::failure::{Exit, Failure, Kind};
-use crate::link::{IS_OLDER, Report};
+use crate::link::{IS_OLDER, IS_STARVED, Report};
 use crate::output::Output;
 use crate::style::Style;
 use crate::survey;
@@ -69,7 +69,11 @@ pub fn runbook(problem: &Problem) -> String {
 /// The problem of a server that gave no status. `node` is its address in a cluster.
 pub fn unreachable(failure: &Failure, node: Option<String>) -> Problem {
     let is_older = failure.message.ends_with(IS_OLDER) && node.is_some();
+    let is_starved = failure.message.ends_with(IS_STARVED);
     let remedy = match node {
+        _ if is_starved => {
+            "Find what else uses the CPUs of that host. Until then, this server's own problems are not shown."
+        }
         Some(_) if is_older => "Finish the upgrade. Until then, this node's own problems are not shown.",
         Some(_) => {
             "Start the node, or check the network to it. If it is gone for good, run `pinion-ctl cluster replace`."
@@ -79,7 +83,7 @@ pub fn unreachable(failure: &Failure, node: Option<String>) -> Problem {
         }
     };
     let (id, summary) = ("unreachable".to_owned(), failure.message.clone());
-    let severity = if is_older { Severity::Warning } else { Severity::Critical };
+    let severity = if is_older || is_starved { Severity::Warning } else { Severity::Critical };
     Problem { id, severity, node, summary, remedy: remedy.to_owned() }
 }
 

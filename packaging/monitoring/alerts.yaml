@@ -174,6 +174,17 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#missing-replicas
 
+  - alert: PinionRaftStopped
+    expr: pinion_problem{problem="raft-stopped"} >= 2
+    for: 1m
+    labels: { severity: critical, problem: raft-stopped }
+    annotations:
+      summary: The node {{ $labels.instance }} takes no part in its cluster
+      description: >-
+        It cannot write its Raft log, or another process has its ID. Its log names the cause.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#raft-stopped
+
   - alert: PinionAwaitingReplica
     expr: pinion_problem{problem="awaiting-replica"} >= 2
     for: 1m

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::{Node, NodeId};
+use cluster::{Deadline, FAILOVER_EXPIRY, Node, NodeId};
 use status::text::{bytes, plural};
 
 use super::Outcome;
@@ -13,8 +13,8 @@ use crate::failure::{Failure, Kind};
 use crate::link::{INFO_WITH_SSD, has_ssd_tier, info_field, info_number, number_field, text_field};
 use crate::nodes::loss;
 
-/// How long a planned failover may take. A primary gives up after 3 s plus one lease, and only logs that.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the commit of a planned failover may take after `FAILOVER_EXPIRY`.
+const COMMIT_TIMEOUT: Deadline = Deadline::new(4000, 200);
 
 pub fn run(session: &mut Session<'_>, name: &str, is_forced: bool) -> Result<Outcome, Failure> {
     let named = session.layout.find(name)?.clone();
@@ -43,7 +43,7 @@ pub fn run(session: &mut Session<'_>, name: &str, is_forced: bool) -> Result<Out
     }
     let mut losses = Vec::new();
     if !is_forced {
-        losses = await_sync(session, id, primary, session.consent.wait.min(CHANGE_TIMEOUT))?;
+        losses = await_sync(session, id, primary, session.consent.wait.min(session.within(CHANGE_TIMEOUT)))?;
     }
     promote(session, id, is_forced)?;
     // A user who may fail over need not be allowed to list failovers.
@@ -107,13 +107,14 @@ pub fn await_sync(
 pub fn promote(session: &mut Session<'_>, id: NodeId, is_forced: bool) -> Result<(), Failure> {
     let name = address(session.layout.node(id)?);
     session.change_on(id, if is_forced { &["CLUSTER", "FAILOVER", "FORCE"] } else { &["CLUSTER", "FAILOVER"] })?;
-    let is_promoted = session.wait(HANDOVER_TIMEOUT, |session| match session.layout.node(id)?.primary {
+    let timeout = session.within(FAILOVER_EXPIRY) + session.within(COMMIT_TIMEOUT);
+    let is_promoted = session.wait(timeout, |session| match session.layout.node(id)?.primary {
         Some(_) => Ok(Poll::Pending(format!("Waiting until {name} takes over"))),
         None => Ok(Poll::Ready),
     })?;
     is_promoted.then_some(()).ok_or_else(|| {
-        let problem = format!("{name} has not taken over within {} s", HANDOVER_TIMEOUT.as_secs());
-        Kind::Failed.because(format!("{problem}; its log and that of its primary say why"))
+        let problem = format!("{name} has not taken over within {} s", timeout.as_secs());
+        session.unfinished(&problem, "its log and that of its primary say why")
     })
 }
 

@@ -3,9 +3,10 @@
 //! The owners of the slots decide about success. The nodes' reports on their migrations are up to 3 s old and list
 //! earlier ones too, so they only explain a failure.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use client::Value;
+use cluster::Deadline;
 use status::text::{count, plural};
 
 use super::layout::address;
@@ -16,7 +17,7 @@ use crate::link::{info_field, text_field};
 use crate::style::bar;
 
 /// If no node has reported a migration for this long, and no slot has moved, none is running.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Deadline = Deadline::new(5000, 100);
 const CANCEL_HINT: &str = "CLUSTER CANCELSLOTMIGRATIONS stops it";
 
 /// Waits for migrations that have been started earlier, because the cluster accepts one plan at a time.
@@ -27,7 +28,7 @@ pub fn await_idle(session: &mut Session<'_>) -> Result<(), Failure> {
         || Kind::Refused.because(format!("an earlier migration is still running; wait for it, or {CANCEL_HINT}"));
     let is_idle = session.wait(session.consent.wait, |session| match slots_to_move(session)? {
         0 => Ok(Poll::Ready),
-        _ if is_dry_run && started.elapsed() > SILENCE_MAX => Err(busy()),
+        _ if is_dry_run && started.elapsed() > session.within(SILENCE_MAX) => Err(busy()),
         slots => Ok(Poll::Pending(format!("Waiting for an earlier migration of {}", plural(slots, "slot")))),
     })?;
     if is_idle { session.refresh() } else { Err(busy()) }
@@ -47,7 +48,7 @@ pub fn follow(session: &mut Session<'_>, plan: &Plan) -> Result<(), Failure> {
             active_at = Instant::now();
         }
         let reports = session.read(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
-        if active_at.elapsed() > SILENCE_MAX {
+        if active_at.elapsed() > session.within(SILENCE_MAX) {
             let (cause, left) = (cause(session, open[0], &reports), count(left));
             return Err(Kind::Failed.because(format!(
                 "{left} of {} did not move: {cause}; the same command continues from here",

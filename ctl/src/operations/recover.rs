@@ -3,9 +3,7 @@
 //! It is refused if any node that answers has a majority. Whether the silent nodes are stopped or merely cut off, only
 //! the operator can know.
 
-use std::time::Duration;
-
-use cluster::{Node, NodeId};
+use cluster::{Deadline, Node, NodeId};
 use status::text::plural;
 
 use super::Outcome;
@@ -16,12 +14,12 @@ use crate::failure::{Failure, Kind};
 use crate::survey;
 
 /// How long nodes may still report a majority that has just been lost.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(4);
+const LEASE_TIMEOUT: Deadline = Deadline::new(4000, 200);
 /// How long the new leader may take to mark the lost nodes down and to promote their replicas.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
+const PROMOTION_TIMEOUT: Deadline = Deadline::new(10_000, 800);
 
 pub fn run(session: &mut Session<'_>) -> Result<Outcome, Failure> {
-    session.wait(LEASE_TIMEOUT, |session| {
+    session.wait(session.within(LEASE_TIMEOUT), |session| {
         let Census { leased, silent, .. } = census(session)?;
         let is_clear = leased.is_empty() || silent.is_empty();
         Ok(if is_clear { Poll::Ready } else { Poll::Pending("Checking whether the majority lasts".to_owned()) })
@@ -31,18 +29,18 @@ pub fn run(session: &mut Session<'_>) -> Result<Outcome, Failure> {
     }
     session.change(&["PINION", "RECOVER"])?;
     let mut lost = Vec::new();
-    let has_majority = session.wait(CHANGE_TIMEOUT, |session| {
+    let has_majority = session.wait(session.within(CHANGE_TIMEOUT), |session| {
         let Census { leased, waiting, silent } = census(session)?;
         lost = silent;
         let line = format!("{} of {} have a majority", leased.len(), plural((leased.len() + waiting) as u64, "node"));
         Ok(if waiting == 0 { Poll::Ready } else { Poll::Pending(line) })
     })?;
     if !has_majority {
-        let (entry, seconds) = (&session.entry.address, CHANGE_TIMEOUT.as_secs());
+        let (entry, seconds) = (&session.entry.address, session.within(CHANGE_TIMEOUT).as_secs());
         let problem = format!("not all remaining nodes have a majority after {seconds} s");
         return Err(Kind::Failed.because(format!("{problem}; the log of {entry} says why")));
     }
-    session.wait(PROMOTION_TIMEOUT, |session| {
+    session.wait(session.within(PROMOTION_TIMEOUT), |session| {
         let is_pending =
             |node: &&Node| !node.is_down || !node.slots.is_empty() && successor(&session.layout, node, &lost).is_some();
         let pending = lost.iter().filter_map(|id| session.layout.view.node(*id)).find(is_pending);

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Value;
-use cluster::{Node, NodeId};
+use cluster::{Deadline, Node, NodeId};
 use serde_json::json;
 use status::Cluster;
 
@@ -20,12 +20,12 @@ use crate::output::Output;
 use crate::target::Target;
 
 /// How long the cluster may take to commit one change.
-pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+pub const CHANGE_TIMEOUT: Deadline = Deadline::new(30_000, 800);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How long an election may take.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
+const ELECTION_TIMEOUT: Deadline = Deadline::new(8000, 300);
 /// How long the other nodes may take to apply a change.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
+const SETTLE_TIMEOUT: Deadline = Deadline::new(3000, 50);
 
 pub struct Session<'s> {
     /// The server that the operator has named.
@@ -85,10 +85,15 @@ impl<'s> Session<'s> {
     pub fn change_on(&mut self, id: NodeId, command: &[&str]) -> Result<(), Failure> {
         let mut link = self.connect(id)?;
         let epoch = || Some(Layout::parse(&link.text(&["PINION", "NODES"]).ok()?).ok()?.view.epoch());
-        self.await_epoch(Instant::now() + SETTLE_TIMEOUT, epoch);
+        self.await_epoch(Instant::now() + self.within(SETTLE_TIMEOUT), epoch);
         link.call(command)?;
         self.has_begun = true;
         Ok(())
+    }
+
+    /// The length of a deadline in this cluster.
+    pub fn within(&self, deadline: Deadline) -> Duration {
+        deadline.of(Duration::from_millis(self.cluster.node_timeout_ms))
     }
 
     /// A new connection to a node.
@@ -101,7 +106,7 @@ impl<'s> Session<'s> {
         let node = self.layout.node(id)?;
         // The entry may be reachable only in the way that the operator has named it.
         let other = (id != self.entry_id).then(|| self.entry.node(node.host(), node.port, node.tls_port));
-        Ok(other.unwrap_or_else(|| self.entry.clone()))
+        Ok(other.unwrap_or_else(|| self.entry.clone()).in_cluster(&self.cluster))
     }
 
     pub fn refresh(&mut self) -> Result<(), Failure> {
@@ -184,13 +189,25 @@ impl<'s> Session<'s> {
     pub fn await_change(&mut self, what: &str, is_applied: impl Fn(&Layout) -> bool) -> Result<(), Failure> {
         let pending = || Poll::Pending(format!("Waiting until {what}"));
         let look = |session: &mut Session<'_>| Ok(if is_applied(&session.layout) { Poll::Ready } else { pending() });
-        let late = || format!("waited {} s in vain until {what}; run pinion-ctl doctor", CHANGE_TIMEOUT.as_secs());
-        self.wait(CHANGE_TIMEOUT, look)?.then_some(()).ok_or_else(|| Kind::Failed.because(late()))
+        let timeout = self.within(CHANGE_TIMEOUT);
+        if self.wait(timeout, look)? {
+            return Ok(());
+        }
+        let problem = format!("waited {} s in vain until {what}", timeout.as_secs());
+        Err(self.unfinished(&problem, "run pinion-ctl doctor"))
+    }
+
+    /// The failure for a request that has not shown in the layout. Without a majority it may be in the Raft log.
+    pub fn unfinished(&mut self, problem: &str, hint: &str) -> Failure {
+        Kind::Failed.because(match self.refresh_status().is_ok() && self.cluster.has_lease {
+            true => format!("{problem}; {hint}"),
+            false => format!("{problem}; the cluster has no majority, and may still apply the change once it has one"),
+        })
     }
 
     /// Waits for the end of an election.
     pub fn await_majority(&mut self) -> Result<(), Failure> {
-        let has_majority = self.wait(ELECTION_TIMEOUT, |session| {
+        let has_majority = self.wait(self.within(ELECTION_TIMEOUT), |session| {
             session.refresh_status()?;
             Ok(if session.cluster.has_lease { Poll::Ready } else { Poll::Pending("Waiting for a majority".to_owned()) })
         })?;
@@ -203,7 +220,7 @@ impl<'s> Session<'s> {
     /// Waits until a node answers or is marked down. In between, the cluster accepts requests that it cannot fulfil.
     pub fn await_verdict_on(&mut self, id: NodeId) -> Result<(), Failure> {
         let mut silence = None;
-        self.wait(CHANGE_TIMEOUT, |session| {
+        self.wait(self.within(CHANGE_TIMEOUT), |session| {
             let node = session.layout.node(id)?;
             let ping = || session.connect(id).and_then(|mut link| link.call(&["PING"])).err();
             silence = (!node.is_down).then(ping).flatten().filter(|failure| failure.kind == Kind::Unreachable);
@@ -240,7 +257,7 @@ impl<'s> Session<'s> {
 
     /// Gives the live nodes a moment to show the layout in their status, so that the next command finds it there.
     pub fn await_agreement(&self) {
-        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let deadline = Instant::now() + self.within(SETTLE_TIMEOUT);
         let live = self.layout.view.nodes().iter().filter(|node| !node.is_down);
         for mut link in live.take_while(|_| Instant::now() < deadline).filter_map(|node| self.connect(node.id).ok()) {
             self.await_epoch(deadline, || Some(link.report().ok()?.status.cluster?.epoch));

@@ -88,7 +88,7 @@ fn apply(
         let (mut refusal, usage) = (None, Usage::read(session, &agreed.borrow().moves));
         let left_out = usage.expected_losses(session, &agreed.borrow().moves);
         // The server refuses for a moment after a node has joined. Its role may then change the plan.
-        let has_ended = session.wait(CHANGE_TIMEOUT, |session| {
+        let has_ended = session.wait(session.within(CHANGE_TIMEOUT), |session| {
             if make(session)? != *agreed.borrow() {
                 return Ok(Poll::Ready);
             }
@@ -120,7 +120,7 @@ fn await_roles(session: &mut Session<'_>) -> Result<(), Failure> {
         let new = session.layout.view.nodes().iter().find(is_new);
         Ok(new.map_or(Poll::Ready, |node| Poll::Pending(format!("Waiting for a health report of {}", address(node)))))
     };
-    session.wait(CHANGE_TIMEOUT / 6, look).and_then(|_| session.refresh())
+    session.wait(session.within(CHANGE_TIMEOUT) / 6, look).and_then(|_| session.refresh())
 }
 
 /// A plan with the moves that would balance a node list.

@@ -53,7 +53,7 @@ use commands::SPECS;
 pub use accounts::{Account, AccountBytes, Accounts, LARGE_REPLY_BYTES};
 pub use acl::{Acl, LineError, Login, NODE_NAME_PREFIX, NODE_USER, ProposedUsers, UserChange, Users};
 pub use balance::{Balance, Move, ShardLoad};
-pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ReplicaProof, ViewStore};
+pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, RaftFault, ReplicaProof, ViewStore};
 pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
@@ -83,7 +83,7 @@ pub use persistence::{
 pub use pubsub::{MessageLedger, PubSub, Published, Pushed};
 pub use replication::{
     AckCounts, Failover, HAS_SSD_TIER, JournalEvent, LinkTarget, PINION_PRIMARY, PendingReplica, Primary, PrimaryRole,
-    PrimaryStats, ReplicaLinkStats, ReplicaRole, ReplicaStats, Replication,
+    PrimaryStats, ReplicaLinkStats, ReplicaRole, ReplicaStats, Replication, SharedTail,
 };
 pub use scripting::{ScriptCache, Scripts};
 pub use session::{BufferStats, ClientGroup, ClientIndex, ClientOrigin, OwnedRequest, Session};

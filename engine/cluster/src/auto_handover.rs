@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! - Two actions, and an action and any change of roles, are at least `PAUSE` apart.
-//! - The successor is in sync, and has been healthy for `SUCCESSOR_HEALTHY_FOR`.
-//! - A node that has handed its role over gets it back only from a primary that was healthy for `PROVEN_AFTER`. So a
+//! - The successor is in sync, and has been healthy for `HEALTHY_PERIOD`.
+//! - A node that has handed its role over gets it back only from a primary that was healthy for `PROVING_PERIOD`. So a
 //!   load that is too much for every node of a shard visits each at most once.
 //!
 //! Absent on purpose: safety. A handover is an ordinary planned failover.
@@ -11,21 +11,22 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use crate::Deadline;
 use crate::health::{SCORE_DEGRADED, Signal};
 use crate::{Cause, Health, Healths, Node, NodeId, Status, View};
 
 /// A signal above this score is healthy. One at or below it is on its way to degraded.
 const SCORE_STRAINED: u8 = 75;
 /// Long enough for the reports of other nodes to show the same load peak.
-const DEGRADED_FOR: Duration = Duration::from_secs(2);
+const DEGRADED_PERIOD: Duration = Duration::from_secs(2);
 /// A healthy disk stalls for some seconds when another process writes much.
-const SLOW_SYNCS_FOR: Duration = Duration::from_secs(10);
-const SUCCESSOR_HEALTHY_FOR: Duration = Duration::from_secs(5);
-const PROVEN_AFTER: Duration = Duration::from_secs(600);
+const SLOW_SYNCS_PERIOD: Duration = Duration::from_secs(10);
+const HEALTHY_PERIOD: Duration = Duration::from_secs(5);
+const PROVING_PERIOD: Duration = Duration::from_secs(600);
 /// Longer than a planned failover may take.
 const PAUSE: Duration = Duration::from_secs(5);
 const RESIGN_EVERY: Duration = Duration::from_secs(600);
-const LAG_MAX: Duration = Duration::from_secs(1);
+const LAG_MAX: Deadline = Deadline::new(1000, 25);
 
 type Condition<'a> = &'a dyn Fn(&Node) -> bool;
 
@@ -74,7 +75,7 @@ impl AutoHandover {
             let since = |is_so: bool, since: Option<Duration>| is_so.then(|| since.unwrap_or(now));
             record.degraded_since = since(score.is_some_and(|it| it <= SCORE_DEGRADED), record.degraded_since);
             record.healthy_since = since(score.is_some_and(|it| it > SCORE_STRAINED), record.healthy_since);
-            record.is_proven |= has_lasted(record.healthy_since, PROVEN_AFTER, now);
+            record.is_proven |= has_lasted(record.healthy_since, PROVING_PERIOD, now);
             self.records.insert(node.id, record);
         }
     }
@@ -86,7 +87,8 @@ impl AutoHandover {
         }
         let is_degraded = |node: &&Node| {
             let syncs_slowly = |it| signals_up_to(it, SCORE_DEGRADED).all(|name| name == Signal::DiskSync.name());
-            let period = if healths.get(&node.id).is_some_and(syncs_slowly) { SLOW_SYNCS_FOR } else { DEGRADED_FOR };
+            let period =
+                if healths.get(&node.id).is_some_and(syncs_slowly) { SLOW_SYNCS_PERIOD } else { DEGRADED_PERIOD };
             has_lasted(self.records[&node.id].degraded_since, period, now)
         };
         let stays = |node: &&Node| !Status::is_leaving(node, healths);
@@ -121,7 +123,8 @@ impl AutoHandover {
         if is_cluster_wide(primary, view, healths) {
             return Err("other primaries have the same problem");
         }
-        let is_in_sync = |status: &Status| status.has_copy && status.lag.is_some_and(|lag| lag <= LAG_MAX);
+        let is_in_sync =
+            |status: &Status| status.has_copy && status.lag.is_some_and(|lag| lag <= LAG_MAX.of(view.lease()));
         let is_willing = |status: &Status| !status.is_failover_disabled && !status.is_leaving;
         let has_handed_over = |node: &Node| {
             view.failovers.recent.iter().any(|it| it.primary == node.id && it.loss.cause == Cause::Planned)
@@ -131,10 +134,7 @@ impl AutoHandover {
                 &|node| Status::of(node, healths).is_some_and(|status| is_in_sync(status) && is_willing(status)),
                 "no replica is in sync and may be promoted",
             ),
-            (
-                &|node| has_lasted(self.records[&node.id].healthy_since, SUCCESSOR_HEALTHY_FOR, now),
-                "no replica is healthy",
-            ),
+            (&|node| has_lasted(self.records[&node.id].healthy_since, HEALTHY_PERIOD, now), "no replica is healthy"),
             (
                 &|node| !lacks_only_cpu_quota(health) || has_more_cpu_quota(&healths[&node.id], health),
                 "its load would exceed the CPU quota of its replicas too",

@@ -100,6 +100,10 @@ pub struct ShardCopy {
     pub donor: Option<(NodeId, Position)>,
     /// Where the earlier terms of this copy ended.
     ends: Vec<Position>,
+    /// The later terms of the stream that this replica follows, oldest first, while it is still in an earlier one.
+    ahead: Vec<Position>,
+    /// The offset in that stream at which the position's term began, if this replica has passed it.
+    term_start: u64,
     /// The data comes from files without a position, so a replica's files may have been newer.
     is_from_unknown: bool,
     /// This replica has been assigned to another shard, whose sync has not replaced the data yet.
@@ -125,6 +129,7 @@ impl ShardCopy {
     /// Makes this node the writer of a new term, as the primary of a shard in the view of `epoch`.
     pub fn begin_term(&mut self, shard: u32, epoch: u64) {
         let last = self.position;
+        (self.ahead, self.term_start) = (Vec::new(), 0);
         self.ends.retain(|end| end.term < last.term);
         self.ends.push(last);
         self.ends.retain(|end| end.shard == shard && end.term > 0);
@@ -134,21 +139,47 @@ impl ShardCopy {
         (self.is_writer, self.is_loaded, self.is_complete) = (true, true, false);
     }
 
-    /// Records that this node has synced with the stream `id`, whose primary has `history`. `offset` is that of the
-    /// snapshot, or 0 after a partial resync.
-    pub fn follow(&mut self, id: &str, offset: u64, history: &[Position]) {
+    /// Records that this node has loaded a snapshot at `offset` of the stream `id`, whose primary has `history`.
+    /// Returns the term of the stream.
+    pub fn follow(&mut self, id: &str, offset: u64, history: &[Position]) -> u64 {
         let start = Position::in_stream(id, 0).unwrap_or(Position::UNKNOWN);
         if !self.is_writer && (start.term != self.position.term || start.term == 0) {
             (self.position, self.ends) = (start, history.iter().copied().filter(|end| end.term > 0).collect());
-            self.is_from_unknown = false;
+            (self.is_from_unknown, self.term_start) = (false, 0);
         }
-        self.is_complete = false;
+        (self.is_complete, self.ahead) = (false, Vec::new());
         self.advance(start.term, offset);
+        start.term
     }
 
-    /// Records that the data has the writes of `term` up to `offset`.
+    /// Like `follow`, after a partial resync. A replica that lacks the last writes of its term stays in that term until
+    /// it has them, or it would rank above a replica that has more.
+    pub fn resume(&mut self, id: &str, history: &[Position]) -> u64 {
+        let own = self.position;
+        let term = Position::in_stream(id, 0).map_or(0, |start| start.term);
+        let ahead = history.iter().skip_while(|end| (end.shard, end.term) != (own.shard, own.term));
+        let ahead = Vec::from_iter(ahead.copied());
+        if self.is_writer || own.term == 0 || ahead.last().is_none_or(|open| open.term != term) {
+            return self.follow(id, 0, history);
+        }
+        (self.ahead, self.is_complete, self.is_from_unknown) = (ahead, false, false);
+        self.ends = history.iter().copied().filter(|end| end.term > 0).collect();
+        self.advance(term, own.offset);
+        term
+    }
+
+    /// Records that the data has the writes up to `offset` in the stream of `term`.
     pub fn advance(&mut self, term: u64, offset: u64) {
-        if term == self.position.term && term > 0 {
+        if term == 0 || term != self.ahead.last().unwrap_or(&self.position).term {
+            return;
+        }
+        while let [end, next, ..] = self.ahead[..]
+            && end.offset <= offset.max(self.position.offset).max(self.term_start)
+        {
+            (self.position, self.term_start) = (Position { offset: 0, ..next }, self.term_start.max(end.offset));
+            self.ahead.remove(0);
+        }
+        if offset > self.term_start {
             self.position.offset = self.position.offset.max(offset);
         }
     }
@@ -187,6 +218,24 @@ mod tests {
         assert_eq!(Position::parse_all(new.to_text().unwrap().as_bytes()), [old.position, new.position]);
         old.advance(old.position.term, 101);
         assert!(!old.position.is_in(&new.history()));
+    }
+
+    #[test]
+    fn a_replica_that_resumes_behind_a_promotion_enters_the_new_term_only_when_it_has_caught_up() {
+        let (mut old, mut new, mut late) = (ShardCopy::default(), ShardCopy::default(), ShardCopy::default());
+        old.begin_term(7, 5);
+        let id = |copy: &ShardCopy| copy.position.stream_id(&"f".repeat(40));
+        new.follow(&id(&old), 100, &old.history());
+        late.follow(&id(&old), 60, &old.history());
+        new.begin_term(7, 6);
+        new.begin_term(7, 7);
+        let (first, last) = (old.position.term, late.resume(&id(&new), &new.history()));
+        for (offset, expected) in
+            [(0, (first, 60)), (99, (first, 99)), (100, (last, 0)), (100, (last, 0)), (120, (last, 120))]
+        {
+            late.advance(last, offset);
+            assert_eq!((late.position.term, late.position.offset), expected);
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@
 use core::time::Duration;
 use std::cmp::Reverse;
 
+use crate::Deadline;
 use crate::roles::shared_domain_score;
 use crate::{Change, Healths, Node, NodeId, Status, View};
 
@@ -24,7 +25,7 @@ const MOVE_DELAY: Duration = Duration::from_secs(5);
 /// The wait before a dead node is forgotten, unless another has its address.
 const FORGET_DELAY: Duration = Duration::from_secs(15);
 /// A replica is in sync if it has heard from its primary this recently.
-const SYNCED_LAG_MAX: Duration = Duration::from_secs(1);
+const SYNCED_LAG_MAX: Deadline = Deadline::new(1000, 25);
 /// Nodes are not forgotten below this count, at which the cluster would be left with a single voter.
 const NODES_MIN: usize = 3;
 
@@ -62,7 +63,8 @@ fn due_repair(view: &View, healths: &Healths) -> Option<Repair> {
     if view.assigned_slots() == 0 {
         return None;
     }
-    let mut layout = Layout { nodes: view.nodes().to_vec(), healths, wanted: wanted_replicas(view, healths) };
+    let mut layout =
+        Layout { nodes: view.nodes().to_vec(), healths, wanted: wanted_replicas(view, healths), lease: view.lease() };
     let delay = layout.replace_dead_node().or_else(|| layout.assign_roles()).or_else(|| layout.move_spare_replica());
     let Some(delay) = delay else { return layout.forget_dead_node() };
     let changed = layout.nodes.iter().filter(|node| view.node(node.id) != Some(node) && !node.is_down);
@@ -96,6 +98,7 @@ struct Layout<'h> {
     healths: &'h Healths,
     /// Replicas per primary.
     wanted: usize,
+    lease: Duration,
 }
 
 impl Layout<'_> {
@@ -245,7 +248,7 @@ impl Layout<'_> {
     /// False also while a shard waits for its best copy, so that no replica is forgotten or moved meanwhile.
     fn is_in_sync(&self, replica: &Node) -> bool {
         Status::of(replica, self.healths)
-            .is_some_and(|it| it.has_copy && it.lag.is_some_and(|lag| lag < SYNCED_LAG_MAX))
+            .is_some_and(|it| it.has_copy && it.lag.is_some_and(|lag| lag < SYNCED_LAG_MAX.of(self.lease)))
     }
 
     /// True if a node has the address of a dead primary, whose slots it may yet have to take.

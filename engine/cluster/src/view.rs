@@ -47,6 +47,11 @@ pub struct View {
 }
 
 impl View {
+    /// The cluster's node timeout, which is the length of a lease; zero if none has been recorded.
+    pub fn lease(&self) -> core::time::Duration {
+        core::time::Duration::from_millis(self.parameters.lease_ms)
+    }
+
     /// A view of these nodes.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster::{NodeId, View};
+use cluster::{Deadline, NodeId, View};
 use environment::Environment;
 use hyper_util::rt::TokioIo;
 use tonic::service::Interceptor;
@@ -23,10 +23,10 @@ use crate::tls::{Failure, Tls};
 use crate::transport::Transport;
 
 /// How long a node may take to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Deadline = Deadline::new(500, 50);
 /// How long a connection may be silent before it is pinged, and how long the response may take.
-const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(400);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
+const KEEP_ALIVE_EVERY: Deadline = Deadline::new(400, 20);
+const KEEP_ALIVE_TIMEOUT: Deadline = Deadline::new(1000, 50);
 
 /// The header that has the version of a request. A request without it has version 1.
 const VERSION_HEADER: &str = "pinion-protocol";
@@ -85,13 +85,16 @@ impl Interceptor for Secret {
 /// An authenticated channel to a node, connected lazily.
 pub type NodeChannel = InterceptedService<Channel, Secret>;
 
+/// A channel, with the address and the node timeout that it was opened for.
+type Opened = ((Member, Duration), NodeChannel);
+
 /// One channel to each node, shared by all requests to it.
 // Arc, mutexes: shared by all tasks.
 #[derive(Clone)]
 pub struct Channels {
     environment: Environment,
     secret: Secret,
-    open: Arc<Mutex<HashMap<NodeId, (Member, NodeChannel)>>>,
+    open: Arc<Mutex<HashMap<NodeId, Opened>>>,
     /// For nodes that restarted elsewhere while there was no leader to update the view: their old and new addresses.
     moved: Arc<Mutex<HashMap<NodeId, (Member, Member)>>>,
 }
@@ -123,37 +126,39 @@ impl Channels {
     /// The channel to a member's current address. It logs certificate problems.
     pub fn to(&self, member: &Member, view: &View) -> Result<NodeChannel, Status> {
         let (member, mut open) = (self.locate(member, view), lock(&self.open));
-        if let Some((_, channel)) = open.get(&member.node).filter(|(known, _)| *known == member) {
+        if let Some((_, channel)) =
+            open.get(&member.node).filter(|(known, _)| (&known.0, known.1) == (&member, view.lease()))
+        {
             return Ok(channel.clone());
         }
         open.retain(|id, _| view.node(*id).is_some());
         let name = member.to_string();
-        let channel = self.open(&member.host, member.port, move |tls, failure| {
+        let channel = self.open((&member.host, member.port), view.lease(), move |tls, failure| {
             if let Failure::Node(why) = failure {
                 tls.warnings.warn(format!("no connection to the node {name}: {why}"));
             }
         })?;
-        open.insert(member.node, (member, channel.clone()));
+        open.insert(member.node, ((member, view.lease()), channel.clone()));
         Ok(channel)
     }
 
     /// A new channel to an address. The caller reports any connection failure.
-    pub fn to_address(&self, host: &str, port: u16) -> Result<NodeChannel, Status> {
-        self.open(host, port, |_, _| {})
+    pub fn to_address(&self, host: &str, port: u16, lease: Duration) -> Result<NodeChannel, Status> {
+        self.open((host, port), lease, |_, _| {})
     }
 
     fn open(
         &self,
-        host: &str,
-        port: u16,
+        (host, port): (&str, u16),
+        lease: Duration,
         on_failure: impl Fn(&Tls, &Failure) + Clone + Send + 'static,
     ) -> Result<NodeChannel, Status> {
         let shown = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let endpoint = Endpoint::from_shared(format!("http://{shown}:{port}"))
             .map_err(|_| Status::unavailable(format!("{shown}:{port} is not a valid address")))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+            .connect_timeout(CONNECT_TIMEOUT.of(lease))
+            .http2_keep_alive_interval(KEEP_ALIVE_EVERY.of(lease))
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT.of(lease))
             .tcp_nodelay(true);
         let (environment, host) = (self.environment, host.to_owned());
         let channel = match self.secret.tls.clone() {

@@ -11,7 +11,7 @@ use cluster::NodeId;
 pub enum Error {
     #[error("cannot read {}: {}", .0.display(), .1)]
     Read(PathBuf, io::Error),
-    #[error("cannot write {}: {}; free space on its disk or repair it, then restart the node", .0.display(), .1)]
+    #[error("cannot write {}: {}; free space on its disk or repair it, and the node continues", .0.display(), .1)]
     Write(PathBuf, String),
     #[error("another process is node {}, and {} is a copy; start this one with an empty dir", .0, .1.display())]
     Duplicate(NodeId, PathBuf),
@@ -44,6 +44,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// True if the Raft log cannot be read or written.
+    pub fn is_of_disk(&self) -> bool {
+        matches!(self, Error::Read(..) | Error::Write(..))
+    }
+
     pub(crate) fn library(error: impl std::error::Error + Send + Sync + 'static) -> Error {
         Error::Library(Box::new(error))
     }

@@ -28,7 +28,7 @@ use crate::visitors::{Visitor, Visitors};
 use crate::warnings::RateLimitedLog;
 
 /// Delay before the next accept after an error.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 const PROTECTED: &str = "protected mode accepts only nodes on the same host; set requirepass on all nodes";
 const NEEDS_TLS: &str = "the nodes of this cluster speak TLS; set tls-cluster to yes at this one too";
@@ -52,7 +52,7 @@ pub fn accept(listener: Listener, greeter: Greeter) -> ReceiverStream<io::Result
                 () = let_in.closed() => return,
             };
             let Ok((stream, from)) = accepted else {
-                sleep(RETRY_AFTER).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             // A failure only costs latency.

@@ -12,6 +12,7 @@
 //! Absent on purpose: the cached data, and how a view affects it.
 #![forbid(unsafe_code)]
 
+mod acks;
 mod channels;
 mod codec;
 mod credentials;

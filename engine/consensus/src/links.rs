@@ -1,10 +1,15 @@
 //! Raft's links to the other members.
+//!
+//! openraft abandons a heartbeat after one interval, a tenth of the node timeout. A link keeps such requests in flight,
+//! and a reply to one of them answers the next equal request. So slow round trips do not depose a leader.
 
 use std::future::Future;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
-use cluster::{NodeId, View};
+use cluster::{Deadline, NodeId, View};
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
@@ -16,16 +21,20 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::watch;
 use tonic::{Request, Status};
 
+use crate::acks::Acks;
 use crate::channels::{Channels, NodeChannel};
 use crate::codec::{self, Malformed};
 use crate::raft::{Member, Types, Vote};
-use crate::route::{Route, first_reply};
+use crate::route::{Path, Route, first_reply};
 use crate::wire;
 use crate::wire::raft_client::RaftClient;
 
 /// How long a member may take to store entries or a snapshot. openraft allows only one heartbeat interval, which a slow
 /// disk exceeds. A dead connection is noticed sooner, by its keep-alives.
-const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+const STORE_TIMEOUT: Deadline = Deadline::new(10_000, 200);
+
+/// The most abandoned requests that a link keeps in flight.
+const ABANDONED_MAX: usize = 8;
 
 /// Creates Raft's links.
 #[derive(Clone)]
@@ -36,6 +45,8 @@ pub struct Links {
     pub channels: Channels,
     /// The current view, for addresses and relays.
     pub views: watch::Receiver<Arc<View>>,
+    /// Receives the acknowledgements.
+    pub acks: Acks,
 }
 
 /// The link to one member.
@@ -44,17 +55,69 @@ pub struct Link {
     member: Member,
     links: Links,
     route: Route,
+    /// The mutex is never locked. It only makes the link `Sync`, which openraft requires.
+    in_flight: Mutex<InFlight>,
+    request_count: u64,
+}
+
+type InFlight = FuturesUnordered<BoxFuture<'static, Appended>>;
+
+/// The end of an append request.
+struct Appended {
+    number: u64,
+    /// The vote and the previous entry, if it had no entries.
+    heartbeat: Option<(Option<wire::Vote>, Option<wire::LogId>)>,
+    reply: Result<(AppendEntriesResponse<Types>, Path), Unreachable<Types>>,
 }
 
 impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, to: u64, member: &Member) -> Link {
-        Link { to, member: member.clone(), links: self.clone(), route: Route::default() }
+        Link {
+            to,
+            member: member.clone(),
+            links: self.clone(),
+            route: Route::default(),
+            in_flight: Mutex::default(),
+            request_count: 0,
+        }
     }
 }
 
 impl Link {
+    fn in_flight(&mut self) -> &mut InFlight {
+        self.in_flight.get_mut().expect("the mutex is never locked")
+    }
+
+    /// Sends a request on the paths of the route, and records an acknowledgement.
+    #[expect(clippy::disallowed_methods, reason = "leases use the host's clock")]
+    fn send_append(&mut self, message: wire::AppendRequest, term: u64) {
+        let view = Arc::clone(&self.links.views.borrow());
+        let paths = self.route.begin(&view, self.links.own, Some(self.member.node));
+        let (Links { channels, acks, .. }, member, to) = (self.links.clone(), self.member.clone(), self.to);
+        let heartbeat = message.entries.is_empty().then_some((message.vote, message.previous));
+        self.request_count += 1;
+        let (number, sent) = (self.request_count, Instant::now());
+        self.in_flight().push(Box::pin(async move {
+            let replies = first_reply(paths, |relay| {
+                let channel = channels.to(relay.as_ref().unwrap_or(&member), &view);
+                let message = timed(message.clone(), STORE_TIMEOUT.of(view.lease()));
+                async move {
+                    let mut client = RaftClient::new(channel?);
+                    if relay.is_some() { client.relay_append(message).await } else { client.append(message).await }
+                }
+            });
+            let reply = replies.await.map_err(|status| unreachable(&status)).and_then(|(reply, path)| {
+                Ok((read_append_reply(reply.into_inner()).map_err(|error| malformed(&error))?, path))
+            });
+            if reply.as_ref().is_ok_and(|(reply, _)| !matches!(reply, AppendEntriesResponse::HigherVote(_))) {
+                acks.note(to, term, sent);
+            }
+            Appended { number, heartbeat, reply }
+        }));
+    }
+
     fn client(&self) -> Result<RaftClient<NodeChannel>, Unreachable<Types>> {
         let channel = self.links.channels.to(&self.member, &self.links.views.borrow());
         channel.map(RaftClient::new).map_err(|status| unreachable(&status))
@@ -112,18 +175,24 @@ impl RaftNetworkV2<Types> for Link {
             entries: request.entries.iter().map(codec::entry).collect(),
             committed: request.leader_commit.as_ref().map(codec::log_id),
         };
-        let paths = self.route.begin(&self.links.views.borrow(), self.links.own, Some(self.member.node));
-        let replies = first_reply(paths, |relay| {
-            let channel = self.links.channels.to(relay.as_ref().unwrap_or(&self.member), &self.links.views.borrow());
-            let message = timed(message.clone(), STORE_TIMEOUT);
-            async move {
-                let mut client = RaftClient::new(channel?);
-                if relay.is_some() { client.relay_append(message).await } else { client.append(message).await }
+        let own = message.entries.is_empty().then_some((message.vote, message.previous));
+        if self.in_flight().len() > ABANDONED_MAX {
+            self.in_flight().clear();
+        }
+        self.send_append(message, request.vote.leader_id.term);
+        let mut answer = None;
+        // Every reply that has arrived is taken, so that the backlog of a pause does not stay.
+        while let Some(Appended { number, heartbeat, reply }) = match answer {
+            None => self.in_flight().next().await,
+            Some(_) => self.in_flight().next().now_or_never().flatten(),
+        } {
+            if number == self.request_count || own.is_some() && heartbeat == own && reply.is_ok() {
+                answer = Some(reply);
             }
-        });
-        let (reply, path) = replies.await.map_err(|status| unreachable(&status))?;
+        }
+        let (reply, path) = answer.expect("this request was in flight")?;
         self.route.confirm(path);
-        Ok(read_append_reply(reply.into_inner()).map_err(|error| malformed(&error))?)
+        Ok(reply)
     }
 
     async fn vote(
@@ -166,10 +235,10 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let message =
             wire::InstallRequest { to: self.to, vote: Some(codec::vote(&vote)), state: Some(snapshot.snapshot) };
-        let mut client = self.client()?;
+        let (mut client, timeout) = (self.client()?, STORE_TIMEOUT.of(self.links.views.borrow().lease()));
         let reply = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            reply = client.install(timed(message, STORE_TIMEOUT)) => reply.map_err(|status| unreachable(&status))?,
+            reply = client.install(timed(message, timeout)) => reply.map_err(|status| unreachable(&status))?,
         };
         let vote = codec::read_vote(reply.into_inner().vote).map_err(|error| malformed(&error))?;
         Ok(SnapshotResponse::new(vote))

@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::raft::Member;
 
 /// How long a working relay is used before the direct link is tried again.
-const DIRECT_RETRY_AFTER: Duration = Duration::from_secs(10);
+const DIRECT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The most relays in one attempt. In a larger cluster, the next attempt takes others.
 const RELAYS_MAX: usize = 4;
 
@@ -37,7 +37,7 @@ impl Route {
     pub fn begin(&mut self, view: &View, own: NodeId, target: Option<NodeId>) -> Vec<Path> {
         if !std::mem::replace(&mut self.has_failed, true) {
             match &mut self.relay {
-                Some((relay, since)) if target.is_some() && since.elapsed() >= DIRECT_RETRY_AFTER => {
+                Some((relay, since)) if target.is_some() && since.elapsed() >= DIRECT_RETRY_DELAY => {
                     *since = Instant::now();
                     return vec![None, Some(relay.clone())];
                 }
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!([8, 8].map(&mut attempt), [[DIRECT, 3, 4, 5, 6], [DIRECT, 7, 8, 3, 4]]);
         for working in [8, DIRECT] {
             assert_eq!(attempt(8), [8]);
-            tokio::time::advance(DIRECT_RETRY_AFTER).await;
+            tokio::time::advance(DIRECT_RETRY_DELAY).await;
             assert_eq!(attempt(working), [DIRECT, 8]);
         }
         assert_eq!(attempt(DIRECT), [DIRECT]);

@@ -16,7 +16,7 @@ use crate::raft::Types;
 use crate::wire::{self, append_reply};
 
 /// How long a heartbeat waits for Raft, which responds only after all earlier entries are on disk.
-const HEARTBEAT_WAIT: Duration = Duration::from_millis(10);
+const HEARTBEAT_DELAY: Duration = Duration::from_millis(10);
 
 /// The services of this node.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ impl wire::raft_server::Raft for Service {
         // A heartbeat claims nothing new about the log, so it need not wait for a slow disk. The leader needs the
         // response in time to grant leases.
         let is_accepted = async {
-            sleep(HEARTBEAT_WAIT).await;
+            sleep(HEARTBEAT_DELAY).await;
             heartbeat.is_some_and(|(vote, previous)| self.0.store().has_accepted(&vote, previous.as_ref()))
         };
         let response = tokio::select! {

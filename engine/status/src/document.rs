@@ -71,6 +71,18 @@ pub struct Server {
     pub is_script_busy: bool,
     /// Set while a core does not report. The cores' figures are then those from before.
     pub stalled: Option<Stall>,
+    /// Why `/readyz` fails, if it does.
+    pub outage: Option<Outage>,
+}
+
+/// Why a server does not do all of its job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    /// Its name, such as `loading`, `aof` or `raft-log`.
+    pub cause: String,
+    /// The line that the probes answer with.
+    pub text: String,
 }
 
 /// A core that does not run its event loop.
@@ -496,6 +508,8 @@ pub struct Cluster {
     pub leader: Option<String>,
     /// The number of Raft voters.
     pub voters: u64,
+    /// The cluster's `cluster-node-timeout`; 0 in older versions.
+    pub node_timeout_ms: u64,
     /// This node has heard from a leader with a majority within `cluster-node-timeout`.
     pub has_lease: bool,
     /// The ID of the replica for whose data this node's shard waits.

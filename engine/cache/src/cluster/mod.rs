@@ -11,7 +11,7 @@ pub(crate) use self::imports::IncomingSlots;
 pub use self::membership::LocalNode;
 pub(crate) use self::membership::{ClusterMember, SlotError};
 pub use self::proof::ReplicaProof;
-pub use self::state::{ClusterState, ClusterStats, Clustering, ViewStore};
+pub use self::state::{ClusterState, ClusterStats, Clustering, RaftFault, ViewStore};
 
 /// Test double that persists no cluster state.
 #[cfg(test)]

@@ -158,6 +158,8 @@ pub struct ClusterStats {
     pub migrations: Vec<MigrationStatus>,
     /// An operator has cancelled them, and the migration task has yet to notice.
     pub must_cancel_migrations: bool,
+    /// The planned failovers that wait for the migration task. They interrupt its current batch.
+    pub requested_failovers: u32,
     /// How often migrations were cancelled.
     pub cancel_count: u64,
     /// The host and port of a node that has this one among its seeds, and whose cluster has slots.
@@ -169,6 +171,15 @@ pub struct ClusterStats {
     pub awaited: Option<NodeId>,
     /// The directory in which this process has last set data aside.
     pub set_aside: Option<PathBuf>,
+}
+
+/// Why a node takes no part in Raft.
+#[derive(Clone, Debug)]
+pub struct RaftFault {
+    /// Its log cannot be read or written, and the node continues once it can. Otherwise it needs an operator.
+    pub is_of_disk: bool,
+    /// The error and its remedy.
+    pub text: String,
 }
 
 impl ClusterStats {
@@ -207,6 +218,7 @@ struct Shared {
     disconnected_imports: Mutex<BTreeSet<u64>>,
     frozen: Mutex<HashMap<Box<[u8]>, FrozenValue>>,
     has_copy: AtomicBool,
+    fault: Mutex<Option<RaftFault>>,
     copy: Mutex<ShardCopy>,
     proof: ReplicaProof,
 }
@@ -241,9 +253,20 @@ impl Clustering {
             disconnected_imports: Mutex::default(),
             frozen: Mutex::default(),
             has_copy: AtomicBool::new(true),
+            fault: Mutex::default(),
             copy: Mutex::default(),
             proof: ReplicaProof::default(),
         }))
+    }
+
+    /// Why this node takes no part in Raft, if it does not.
+    pub fn fault(&self) -> Option<RaftFault> {
+        self.0.fault.lock().expect("the lock is not poisoned").clone()
+    }
+
+    /// Sets that.
+    pub fn set_fault(&self, fault: Option<RaftFault>) {
+        *self.0.fault.lock().expect("the lock is not poisoned") = fault;
     }
 
     /// The store that persists the view.

@@ -28,6 +28,8 @@ pub(super) const MEMCACHE_BUSY: &str = "SERVER_ERROR busy running a script";
 const NO_REPLICAS: CommandError = CommandError::text("NOREPLICAS Not enough good replicas to write.");
 const AOF_FAILED: CommandError =
     CommandError::text("MISCONF Errors writing to the AOF file; the log and INFO persistence say why");
+const RAFT_LOG_FAILED: CommandError =
+    CommandError::text("MISCONF this node cannot write its Raft log; the log says why");
 const SAVE_FAILED: CommandError = CommandError::text(
     "MISCONF the last snapshot could not be saved, and stop-writes-on-bgsave-error is set; the log says why, and \
      BGSAVE tries again",
@@ -219,18 +221,22 @@ pub(super) fn is_revoked(cache: &Cache, cx: Context<'_>) -> bool {
 pub(super) fn refresh_write_error(cache: &mut Cache) -> Option<CommandError> {
     let lacks_replicas = || cache.primary_role.good_replicas() < cache.settings.min_replicas_to_write as usize;
     let error = disk_error(cache).or_else(|| lacks_replicas().then_some(NO_REPLICAS));
-    cache.modes.set(cache_mode::WRITES_REFUSED, error.is_some());
+    let is_refusing = error.is_some() || has_raft_log_failed(cache);
+    cache.modes.set(cache_mode::WRITES_REFUSED, is_refusing);
     error
+}
+
+/// Requests for keys then get the cluster's errors, on which clients look for another node. Only PING names the cause.
+fn has_raft_log_failed(cache: &Cache) -> bool {
+    cache.cluster.clustering().and_then(|it| it.fault()).is_some_and(|fault| fault.is_of_disk)
 }
 
 /// The error for writes while they cannot be persisted.
 fn disk_error(cache: &Cache) -> Option<CommandError> {
-    let settings = &cache.settings;
     if cache.primary_role.has_aof_failed() {
         return Some(AOF_FAILED);
     }
-    (settings.stop_writes_on_bgsave_error && !settings.save.is_empty() && cache.saves.has_failed())
-        .then_some(SAVE_FAILED)
+    cache.saves.refuses_writes(cache.settings.stop_writes_on_bgsave_error, &cache.settings.save).then_some(SAVE_FAILED)
 }
 
 impl Denial {
@@ -441,10 +447,13 @@ fn check_durable(cache: &mut Cache, flags: Flags) -> Result<(), Denial> {
 
 /// As in Redis, PING fails while a primary's disk makes it refuse writes, so that Sentinel replaces that primary.
 fn check_disk(cache: &Cache) -> Result<(), Denial> {
-    if !cache.modes.any(cache_mode::WRITES_REFUSED) || cache.is_replica() {
+    if !cache.modes.any(cache_mode::WRITES_REFUSED) {
         return Ok(());
     }
-    disk_error(cache).map_or(Ok(()), |error| Err(Denial::WritesRefused(error)))
+    let error = disk_error(cache).filter(|_| !cache.is_replica());
+    error
+        .or_else(|| has_raft_log_failed(cache).then_some(RAFT_LOG_FAILED))
+        .map_or(Ok(()), |error| Err(Denial::WritesRefused(error)))
 }
 
 fn check_authenticated(cache: &Cache, client: ClientIndex, flags: Flags) -> Result<(), Denial> {

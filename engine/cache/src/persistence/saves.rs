@@ -321,6 +321,11 @@ impl SaveState {
         self.0.written_bytes.load(Ordering::Relaxed)
     }
 
+    /// True if a primary refuses writes because the last save failed, under `stop-writes-on-bgsave-error` and `save`.
+    pub fn refuses_writes(&self, is_stopping_writes: bool, points: &[SavePoint]) -> bool {
+        is_stopping_writes && !points.is_empty() && self.has_failed()
+    }
+
     /// True if the last save failed.
     pub fn has_failed(&self) -> bool {
         self.lock().failure.is_some()
@@ -392,7 +397,9 @@ impl SaveState {
         let changes = self.changes().saturating_sub(stats.changes_saved);
         let since_s = now_s.saturating_sub(stats.saved_s.unwrap_or(started_s));
         let is_backing_off = stats.failure.is_some() && now_s < stats.began_ms / 1000 + RETRY_S;
-        !is_backing_off && points.iter().any(|point| changes >= point.changes && since_s >= point.seconds)
+        // While writes are refused, no save point would ever be reached.
+        let has_failed = stats.failure.is_some();
+        !is_backing_off && points.iter().any(|it| has_failed || changes >= it.changes && since_s >= it.seconds)
     }
 
     /// Records the start of a snapshot, and returns its number. `sums` has each core's change counter and key count.

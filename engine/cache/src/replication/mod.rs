@@ -3,6 +3,7 @@
 mod login;
 mod primary_role;
 mod replica_role;
+mod tail;
 
 use keyspace::Shards;
 
@@ -10,6 +11,7 @@ pub use self::primary_role::{
     AckCounts, Failover, JournalEvent, PendingReplica, PrimaryRole, PrimaryStats, ReplicaStats,
 };
 pub use self::replica_role::{LinkTarget, Primary, ReplicaLinkStats, ReplicaRole};
+pub use self::tail::SharedTail;
 use crate::session::{ClientIndex, Clients};
 
 /// The reply to `REPLCONF capa pinion`, by which a replica knows that its primary is a Pinion server too.

@@ -518,7 +518,7 @@ impl PrimaryRole {
     }
 
     /// True while writes to the AOF are failing.
-    pub(crate) fn has_aof_failed(&self) -> bool {
+    pub fn has_aof_failed(&self) -> bool {
         self.0.has_aof_failed.load(Ordering::Acquire)
     }
 

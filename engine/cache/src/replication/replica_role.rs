@@ -95,6 +95,7 @@ type Interrupt = Box<dyn Fn() + Send>;
 
 #[derive(Default)]
 struct Shared {
+    tail: super::SharedTail,
     stats: Mutex<ReplicaLinkStats>,
     target: Mutex<(LinkTarget, Option<Interrupt>)>,
     watcher: OnceLock<Waker>,
@@ -132,6 +133,11 @@ impl ReplicaRole {
         } else if self.0.slow_ssds.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.notify();
         }
+    }
+
+    /// What this replica has kept of its primary's stream.
+    pub fn tail(&self) -> &super::SharedTail {
+        &self.0.tail
     }
 
     /// True while items wait in memory for the SSD. Whoever sends more of them in bulk should pause.

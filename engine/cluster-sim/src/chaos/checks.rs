@@ -1,8 +1,9 @@
 //! The properties that must hold in every episode. No check knows of a particular bug.
 
 use std::fs;
+use std::time::Duration;
 
-use cluster::Failover;
+use cluster::{Cause, Failover};
 use redis::Value;
 
 use super::clients::{History, Write};
@@ -34,6 +35,10 @@ pub enum Property {
     ReplacesFailedPrimary,
     /// The faults of one node cost other shards no request.
     IsolatesFaults,
+    /// Delays below a quarter of the node timeout cost no request, and cause no failover.
+    ToleratesDelays,
+    /// After a failover, the replicas that had no fault need no full sync.
+    ResyncsPartially,
     /// The cluster is healthy again soon after the faults have ended.
     Recovers,
 }
@@ -59,6 +64,8 @@ pub(super) struct Episode<'e> {
     pub cluster: &'e Cluster,
     pub faults: &'e [Fault],
     pub before: Survey,
+    /// How many full syncs each node had begun by then.
+    pub full_syncs: Vec<usize>,
     pub history: History,
 }
 
@@ -75,6 +82,8 @@ impl Episode<'_> {
                 format!("a replaced primary has a lease at {at:?}"),
             ));
         }
+        findings.extend(self.check_delays());
+        findings.extend(recovered.is_ok().then(|| self.check_resyncs()).flatten());
         for tag in 0..TAGS.len() {
             let writes = Vec::from_iter(self.history.writes.iter().filter(|write| write.tag == tag));
             findings.extend(self.check_owners(&writes));
@@ -88,6 +97,36 @@ impl Episode<'_> {
         findings.dedup_by_key(|finding| finding.property);
         findings.iter().for_each(|finding| tracing::warn!("{:?}: {}", finding.property, finding.text));
         findings
+    }
+
+    fn check_delays(&self) -> Option<Finding> {
+        let delay = self.faults.iter().map(|fault| fault.kind.delay()).sum::<Option<Duration>>()?;
+        (delay < self.cluster.shortest_lease() / 4).then_some(())?;
+        let refusal = self.history.refusals.first().map(|(_, node, text)| (*node, format!("answered {text}")));
+        let closed = self.history.closed.first().map(|node| (*node, "lost a connection".to_owned()));
+        let failover = self.failovers().first().map(|_| (self.faults[0].node, "saw a failover".to_owned()));
+        let (node, what) = refusal.or(closed).or(failover)?;
+        Some(self.finding(Property::ToleratesDelays, node, format!("with delays of {delay:?}, node {node} {what}")))
+    }
+
+    /// Applies if one fault of a primary has led to one failover.
+    fn check_resyncs(&self) -> Option<Finding> {
+        let shard = self.before.shards.iter().find(|shard| self.faults.iter().all(|fault| fault.node == shard[0]))?;
+        // A primary that restarts in time keeps its role for a while, and starts a new stream.
+        let is_plain = self.faults.iter().filter(|fault| fault.kind.ends_process()).count() <= 1
+            && self.faults.iter().all(|fault| !matches!(fault.kind, Kind::Migrate(_)));
+        let is_short = shard.iter().any(|node| self.cluster.has_short_backlog(*node));
+        let [failover] = &self.failovers()[..] else { return None };
+        (is_plain && !is_short && (self.faults.len() == 1 || failover.loss.cause == Cause::Silent)).then_some(())?;
+        let node = shard[1..].iter().find(|node| self.cluster.full_sync_count(**node) > self.full_syncs[**node])?;
+        Some(self.finding(Property::ResyncsPartially, shard[0], format!("node {node} took a full sync")))
+    }
+
+    /// The failovers of this episode.
+    fn failovers(&self) -> Vec<Failover> {
+        let state = self.cluster.members.iter().filter_map(|it| it.cluster_state()).max_by_key(|it| it.view.epoch());
+        let all = state.iter().flat_map(|state| &state.view.failovers.recent);
+        all.filter(|it| it.epoch > self.before.epoch).copied().collect()
     }
 
     fn check_owners(&self, writes: &[&Write]) -> Option<Finding> {

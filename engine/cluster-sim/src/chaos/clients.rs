@@ -11,9 +11,10 @@ use super::nodes::{Cluster, TAGS};
 use crate::connection::Connection;
 use crate::kernel::{ProcessId, now, random, sleep, spawn};
 
-const PAUSE_MS: std::ops::Range<u64> = 20..100;
-const WATCH_EVERY: Duration = Duration::from_millis(5);
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two rounds of a client, in thousandths of a lease.
+const PAUSE_PERMILLE: std::ops::Range<u32> = 20..100;
+const WATCHES_PER_LEASE: u32 = 200;
+const TIMEOUT_LEASES: u32 = 2;
 
 /// An acknowledged write of a new key.
 #[derive(Clone, Debug)]
@@ -40,6 +41,8 @@ pub struct History {
     pub writes: Vec<Write>,
     /// The tag, node and text of each error reply but redirections.
     pub refusals: Vec<(usize, usize, String)>,
+    /// The node of each connection that was closed or has timed out.
+    pub closed: Vec<usize>,
     /// A primary that was replaced while its lease was valid, and when.
     pub early_failover: Option<(usize, Duration)>,
     pub ended: Duration,
@@ -54,17 +57,19 @@ pub struct Clients {
 impl Clients {
     pub fn start(cluster: &Rc<Cluster>) -> Rc<Clients> {
         let clients = Rc::new(Clients::default());
+        let lease = cluster.settings.lease;
         for node in 0..cluster.members.len() {
             let (clients, cluster) = (Rc::clone(&clients), Rc::clone(cluster));
             spawn(move || {
                 while !clients.must_stop.get() {
-                    let mut connection = Connection::open(cluster.server(node).port, TIMEOUT);
+                    let mut connection = Connection::open(cluster.server(node).port, lease * TIMEOUT_LEASES);
                     connection.send(&["READONLY"]);
-                    sleep(Duration::from_millis(PAUSE_MS.start));
+                    sleep(lease * PAUSE_PERMILLE.start / 1000);
                     while connection.is_open() && !clients.must_stop.get() {
                         clients.write(&cluster, node, &mut connection);
-                        sleep(Duration::from_millis(random(PAUSE_MS)));
+                        sleep(lease * random(PAUSE_PERMILLE) / 1000);
                     }
+                    clients.history.borrow_mut().closed.extend((!connection.is_open()).then_some(node));
                 }
             });
         }
@@ -74,7 +79,7 @@ impl Clients {
                 if let Some(node) = cluster.replaced_with_lease() {
                     watcher.history.borrow_mut().early_failover.get_or_insert((node, now()));
                 }
-                sleep(WATCH_EVERY);
+                sleep(lease / WATCHES_PER_LEASE);
             }
         });
         clients
@@ -84,7 +89,7 @@ impl Clients {
         self.must_stop.set(true);
         let ended = now();
         while Rc::strong_count(&self) > 1 {
-            sleep(Duration::from_millis(PAUSE_MS.start));
+            sleep(Duration::from_millis(20));
         }
         History { ended, ..self.history.take() }
     }
@@ -127,7 +132,12 @@ impl Clients {
         }
         let own = first..history.writes.len();
         drop(history);
-        if !own.is_empty() && matches!(connection.send(&["WAIT 1 200"])[..], [Value::Int(1..)]) {
+        if !own.is_empty()
+            && matches!(
+                connection.send(&[&format!("WAIT 1 {}", cluster.settings.lease.as_millis() / 5)])[..],
+                [Value::Int(1..)]
+            )
+        {
             self.history.borrow_mut().writes[own].iter_mut().for_each(|write| write.is_confirmed = true);
         }
         Some(())

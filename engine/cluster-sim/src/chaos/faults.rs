@@ -28,6 +28,8 @@ pub enum Kind {
     Restart,
     /// The threads whose names have this prefix stall.
     Stall(&'static str),
+    /// The process stalls for this long, again and again, and runs briefly in between.
+    Stutter(Duration),
     /// The host is suspended.
     Suspend,
     /// This percentage of its links to and from other nodes is impaired.
@@ -61,6 +63,15 @@ impl Kind {
         )
     }
 
+    /// What it adds to a round trip between two nodes, if it only delays.
+    pub fn delay(self) -> Option<Duration> {
+        match self {
+            Kind::Stutter(time) => Some(time),
+            Kind::Network(LinkFault::Delay(time), _) => Some(time * 2),
+            _ => None,
+        }
+    }
+
     fn random_end() -> Kind {
         pick(&[
             Kind::Crash,
@@ -77,7 +88,7 @@ impl Kind {
         let (time, percent) = (lease * pick(&[1, 4, 12]) / 8, pick(&[100, 100, 50]));
         match random(0..16) {
             0 => Kind::random_end(),
-            1..4 => pick(&[Kind::Stall(""), Kind::Suspend, Kind::Stall(pick(&THREADS))]),
+            1..4 => pick(&[Kind::Stall(""), Kind::Suspend, Kind::Stutter(time), Kind::Stall(pick(&THREADS))]),
             4..7 => Kind::Network(LinkFault::Cut, percent),
             7 => pick(&[Kind::Network(LinkFault::Delay(time), percent), Kind::Reset]),
             8..10 => Kind::HungDisk,
@@ -111,10 +122,24 @@ pub(super) fn plan(cluster: &Cluster) -> Vec<Fault> {
     let mut add = |node, kind, after, longest: Duration| {
         let node = if let Kind::Migrate(tag) = kind { survey.shards[tag][0] } else { node };
         // Two lost Raft logs can be a lost majority, which needs PINION RECOVER.
-        if kind != Kind::Replacement || faults.iter().all(|other| other.kind != kind) {
+        let loses_majority = kind == Kind::Replacement && faults.iter().any(|other| other.kind == kind);
+        // Two stutters of one process would add up to a stall.
+        let stutters = |kind| matches!(kind, Kind::Stutter(_));
+        let is_stall = stutters(kind) && faults.iter().any(|other| other.node == node && stutters(other.kind));
+        if !loses_majority && !is_stall {
             faults.push(Fault { node, kind, after, lasts: random(longest * 2 / 3..longest) });
         }
     };
+    if chance(12) {
+        // Delays that together stay below a quarter of the timeout.
+        let count = random(1..=3);
+        for _ in 0..count {
+            let time = cluster.shortest_lease() * random(18..25) / 100 / count;
+            let kind = pick(&[Kind::Stutter(time), Kind::Network(LinkFault::Delay(time / 2), 100)]);
+            add(pick(&[main, survey.leader.unwrap_or(any), any]), kind, random(Duration::ZERO..lease), lease * 4);
+        }
+        return faults;
+    }
     for _ in 0..random(1..=2) {
         let node = if hits_one_node { main } else { pick(&[pick(&shard), shard[shard.len() - 1], any]) };
         add(node, Kind::random(lease), random(Duration::ZERO..lease), lease * pick(&[1, 3, 9, 9]));
@@ -132,7 +157,16 @@ impl Fault {
         sleep(self.after);
         tracing::info!("host {}: {:?} for {:?}", member.host.0, self.kind, self.lasts);
         self.begin(cluster, member);
-        sleep(self.lasts);
+        if let Kind::Stutter(time) = self.kind {
+            let until = now() + self.lasts;
+            while now() < until {
+                // Another name than that of `Stall`, whose longer stall it would replace.
+                member.server().process.stall("pinion", time);
+                sleep(time + random(time / 20..time / 5));
+            }
+        } else {
+            sleep(self.lasts);
+        }
         match self.kind {
             Kind::Network(..) => kernel::heal_links(member.host),
             Kind::SlowReads(_) => member.host.with(|host| host.read_time = Duration::ZERO),
@@ -160,12 +194,13 @@ impl Fault {
             }
             Kind::Restart => {
                 server.terminate();
-                while server.process.is_alive() && now() - began < STOP_TIMEOUT {
+                while server.process.is_alive() && now() - began < STOP_TIMEOUT.max(cluster.settings.lease * 4) {
                     sleep(Duration::from_millis(10));
                 }
                 server.kill();
             }
             Kind::Stall(threads) => server.process.stall(threads, self.lasts),
+            Kind::Stutter(_) => {}
             Kind::Suspend => server.process.suspend_host(self.lasts),
             Kind::Network(fault, percent) => {
                 let links = cluster.members.iter().flat_map(|other| [(host, other.host), (other.host, host)]);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cache::ClusterState;
-use cluster::{Cause, NodeId, SLOT_COUNT};
+use cluster::{Cause, Deadline, NodeId, SLOT_COUNT};
 
 use crate::kernel::{HostId, chance, now, pick, random, sleep};
 use crate::node::Server;
@@ -16,7 +16,7 @@ use crate::run::directory;
 /// The hash tags that clients use. Their slots are far apart.
 pub const TAGS: [&str; 3] = ["b", "c", "a"];
 /// How soon after the last fault a cluster must be healthy. A replica waits a minute after an error of its disk.
-const RECOVERY_MAX: Duration = Duration::from_secs(90);
+const RECOVERY_MAX: Deadline = Deadline::new(90_000, 3000);
 const FIRST_PORT: u16 = 7001;
 
 /// What differs between clusters.
@@ -54,7 +54,8 @@ impl Settings {
             node_count,
             replicas,
             threads: pick(&[1, 1, 1, 2, 4]),
-            lease: Duration::from_secs(pick(&[1, 1, 1, 2])),
+            // The cores' periodic work does not follow the timeout, so a long one takes much CPU time.
+            lease: Duration::from_secs(if chance(4) { pick(&[5, 5, 15, 15, 60]) } else { pick(&[1, 1, 1, 2]) }),
             persistence: match chance(65) {
                 true => pick(&["--appendonly=yes", "--appendonly=yes --appendfsync=always"]),
                 false => pick(&["", "--save=5,1"]),
@@ -161,9 +162,24 @@ impl Cluster {
         self.members[node].server()
     }
 
+    /// The shortest `cluster-node-timeout` of any node.
+    pub(super) fn shortest_lease(&self) -> Duration {
+        if self.settings.of_last.contains("node-timeout") { Duration::from_secs(1) } else { self.settings.lease }
+    }
+
     /// True if a node may not be promoted.
     pub(super) fn is_barred(&self, node: usize) -> bool {
         self.members[node].flags.borrow().iter().any(|flag| flag == "--replica-priority=0")
+    }
+
+    /// True if a node's backlog is too short for the writes of an episode.
+    pub(super) fn has_short_backlog(&self, node: usize) -> bool {
+        self.members[node].flags.borrow().iter().any(|flag| flag.starts_with("--repl-backlog-size"))
+    }
+
+    /// The full syncs that a node's current process has begun as a replica.
+    pub(super) fn full_sync_count(&self, node: usize) -> usize {
+        self.server(node).log().matches("full sync started").count()
     }
 
     /// Adds a flag for a node's next start.
@@ -197,32 +213,32 @@ impl Cluster {
         self.members.iter().position(|member| is_replaced(member) == Some(true))
     }
 
-    /// Follows the log's advice for a dead primary whose replicas may not take over by themselves.
+    /// Promotes a replica that may not take over by itself, if CLUSTER NODES shows its primary as failed.
     fn force_barred_failovers(&self) {
-        for shard in self.survey().shards.iter().filter(|shard| shard[1..].iter().all(|node| self.is_barred(*node))) {
-            let is_advised = |it: &Server| it.log().contains(&format!("FAILOVER FORCE at 127.0.0.1:{}", it.port));
-            if let Some(replica) = shard[1..].iter().map(|node| self.server(*node)).find(is_advised) {
-                replica.client().send(&["CLUSTER FAILOVER FORCE"]);
+        for (index, member) in self.members.iter().enumerate().filter(|(index, _)| self.is_barred(*index)) {
+            let Some(state) = member.cluster_state() else { continue };
+            if state.myself().primary.and_then(|id| state.view.node(id)).is_some_and(|primary| primary.is_down) {
+                self.server(index).client().send(&["CLUSTER FAILOVER FORCE"]);
             }
         }
     }
 
-    /// Restarts the nodes that have exited or ask for it, and waits until all have been healthy for a lease.
+    /// Restarts the nodes that have exited, and waits until all have been healthy for a moment. The operator reads no
+    /// log, and restarts no node that runs.
     pub(super) fn recover(&self) -> Result<(), String> {
-        let (began, mut healthy_since, mut has_forced) = (now(), now(), false);
-        while now() - healthy_since < self.settings.lease {
-            sleep(Duration::from_millis(100));
-            if now() - began > RECOVERY_MAX / 2 && !std::mem::replace(&mut has_forced, true) {
+        let (lease, began, mut healthy_since, mut has_forced) = (self.settings.lease, now(), now(), false);
+        while now() - healthy_since < lease {
+            sleep(lease / 10);
+            if now() - began > RECOVERY_MAX.of(lease) / 2 && !std::mem::replace(&mut has_forced, true) {
                 self.force_barred_failovers();
             }
             let epoch = self.members[0].cluster_state().map_or(0, |state| state.view.epoch());
             for member in &self.members {
-                if member.server().log().contains("then restart the node") {
-                    member.server().kill();
-                }
                 member.start_if_stopped();
                 match member.check(epoch) {
-                    Err(why) if now() - began > RECOVERY_MAX => return Err(format!("host {} {why}", member.host.0)),
+                    Err(why) if now() - began > RECOVERY_MAX.of(lease) => {
+                        return Err(format!("host {} {why}", member.host.0));
+                    }
                     Err(_) => healthy_since = now(),
                     Ok(()) => {}
                 }

@@ -143,6 +143,65 @@ fn a_forced_successor_waits_for_a_primary_that_is_cut_off() {
 }
 
 #[test]
+fn a_node_whose_raft_log_had_a_full_disk_says_so_and_returns_by_itself() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let (node, shard) = (primary(&cluster, true), cluster.survey().shards[0].clone());
+        let server = cluster.server(shard[1]);
+        let ping = || format!("{:?}", server.client().send(&["PING"]));
+        server.process.host().with(|host| host.is_full = true);
+        // The node has to store this failover.
+        cluster.server(shard[2]).client().send(&["CLUSTER FAILOVER"]);
+        cluster_sim::wait_until("PING names the cause", || ping().contains("Raft log"));
+        server.process.host().with(|host| host.is_full = false);
+        cluster_sim::wait_until("the node answers again", || ping().contains("PONG"));
+        pass(&cluster, &[(node, Kind::Command("PING"), 0, 1000)]);
+        assert!(server.process.is_alive());
+    });
+}
+
+#[test]
+fn pauses_below_a_quarter_of_a_long_node_timeout_cost_no_request() {
+    simulated(|| {
+        let cluster = one_shard(Settings { lease: ms(10_000), ..Settings::default() });
+        pass(&cluster, &[(cluster.survey().leader.unwrap(), Kind::Stutter(ms(2400)), 0, 20_000)]);
+    });
+}
+
+#[test]
+fn a_replica_that_lags_resumes_from_the_backlog_of_the_promoted_one() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let (node, shard) = (primary(&cluster, false), cluster.survey().shards[0].clone());
+        let (lagging, due) = (cluster.server(shard[1]), kernel::now() + ms(1000));
+        let hosts = [cluster.server(node).process.host(), lagging.process.host()];
+        spawn(move || {
+            cluster_sim::wait_until("the fault is due", || kernel::now() >= due);
+            set_link(hosts[0], hosts[1], LinkFault::Cut);
+        });
+        let full_syncs = || lagging.log().matches("full sync started").count();
+        let before = full_syncs();
+        pass(&cluster, &[(node, Kind::PowerLoss, 800, 3000), (node, Kind::Network(LinkFault::Cut, 0), 0, 3000)]);
+        assert_eq!((cluster.survey().shards[0][0], full_syncs()), (shard[2], before));
+    });
+}
+
+#[test]
+fn a_planned_failover_interrupts_a_migration() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 4, ..Settings::default() });
+        let shards = cluster.survey().shards;
+        let (source, target) = (&shards[0], shards.iter().find(|it| **it != shards[0]).unwrap());
+        // The migration waits for the target's replica.
+        let stall = (target[1], Kind::Stall("pinion-follow"), 0, 900);
+        let failover = (source[1], Kind::Command("CLUSTER FAILOVER"), 200, 0);
+        pass(&cluster, &[stall, (source[0], Kind::Migrate(0), 50, 0), failover]);
+        cluster.server(source[0]).log_line("a planned failover goes first");
+        assert_eq!(cluster.survey().shards[0][0], source[1]);
+    });
+}
+
+#[test]
 fn the_checks_notice_a_clock_that_is_too_slow_for_leases() {
     simulated(|| {
         let cluster = one_shard(Settings::default());

@@ -159,7 +159,7 @@ impl Supervisor {
     }
 
     fn note_recorded_lease(&mut self, view: &View, is_confirmed: bool) {
-        let recorded = Timing { lease: Duration::from_millis(view.parameters.lease_ms) };
+        let recorded = Timing { lease: view.lease() };
         if !self.has_been_confirmed {
             self.inherited_until = self.inherited_until.max(self.elected_at + recorded.over_after());
         }

@@ -236,6 +236,8 @@ fn choose<'c>(candidates: &'c [Candidate], newest: &Candidate, has_time: bool) -
     };
     candidates.iter().filter(|it| !it.report.promotion.is_disabled).max_by_key(|it| {
         let Report { stall, promotion: Promotion { lacks_ssd_items, priority, .. }, .. } = it.report;
-        (stall.is_none(), is_preferred(it), it.rank, it.is_valid, !lacks_ssd_items, Reverse(priority), it.id)
+        // The others can resume only from a replica that has also received the last PING.
+        let tie = (Reverse(priority), it.report.offset, it.id);
+        (stall.is_none(), is_preferred(it), it.rank, it.is_valid, !lacks_ssd_items, tie)
     })
 }

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use cluster::Deadline;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::time::sleep;
@@ -18,8 +19,8 @@ use crate::store::Machine;
 
 /// Log entries between two Raft snapshots.
 const SNAPSHOT_EVERY: u64 = 1000;
-/// The longest that timeouts are stretched, unless `cluster-node-timeout` alone makes them longer.
-const STRETCHED_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// The longest that timeouts are stretched.
+const STRETCHED_TIMEOUT_MAX: Deadline = Deadline::new(5000, 100);
 /// How often a node with stretched timeouts measures its disk again.
 const MEASURE_EVERY: Duration = Duration::from_secs(30);
 
@@ -129,7 +130,7 @@ impl Member {
     }
 
     fn stretch_max(&self) -> u32 {
-        (STRETCHED_TIMEOUT_MAX.div_duration_f64(self.election_timeout()) as u32).max(1)
+        (self.within(STRETCHED_TIMEOUT_MAX).div_duration_f64(self.election_timeout()) as u32).max(1)
     }
 
     async fn restart_raft(&self, member: u64, stretch: u32) -> Result<(), Error> {

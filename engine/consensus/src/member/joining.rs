@@ -16,14 +16,14 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use super::recovery::{ADMISSION_DELAY, Standing};
-use super::{CHANGE_TIMEOUT, Member, RETRY_AFTER, lock, random};
+use super::recovery::{ADMISSION_TIMEOUT, Standing};
+use super::{CHANGE_TIMEOUT, Member, RETRY_DELAY, lock, random};
 use crate::error::Error;
 use crate::wire::cluster_client::ClusterClient;
 use crate::{codec, raft, wire};
 
 /// Nodes that start together are admitted one after the other, which is not worth a warning.
-const WARN_AFTER: Duration = Duration::from_secs(2);
+const WARNING_DELAY: Duration = Duration::from_secs(2);
 
 impl Member {
     /// Forwards a join request to the leader; `None` if this node is the leader.
@@ -119,7 +119,7 @@ impl Member {
     /// Fails if this node would lose keys by joining. After a start, the cache needs a moment to count them.
     async fn check_keys(&self) -> Result<(), Error> {
         let counted = self.0.plan.environment.until_some(|| self.0.host.may_join());
-        timeout(CHANGE_TIMEOUT, counted).await.map_err(|_| Error::Loading)?.map_err(Error::Refused)
+        timeout(self.within(CHANGE_TIMEOUT), counted).await.map_err(|_| Error::Loading)?.map_err(Error::Refused)
     }
 
     /// True if this node has joined other nodes, and knows of no slots among them.
@@ -129,7 +129,7 @@ impl Member {
         // The node that admitted this one may have left before it sent the log.
         let is_abandoned = view.node(self.0.plan.own).is_none()
             && self.known_view().assigned_slots() == 0
-            && current.began.elapsed() > ADMISSION_DELAY;
+            && current.began.elapsed() > self.within(ADMISSION_TIMEOUT);
         view.assigned_slots() == 0 && (view.nodes().len() > 1 || is_abandoned)
     }
 
@@ -178,7 +178,8 @@ impl Member {
             !votes && (is_committed || !now.state.is_leader())
         };
         // A follower may be dropped before it hears the result, or have no majority.
-        let within = if matches!(self.leader(), Ok(None)) { CHANGE_TIMEOUT } else { self.timing().lease * 2 };
+        let within =
+            if matches!(self.leader(), Ok(None)) { self.within(CHANGE_TIMEOUT) } else { self.timing().lease * 2 };
         let _ = current.raft.wait(Some(within)).metrics(is_replaced, "other voters").await;
         // If this fails, the voters elect a leader after their timeout.
         let _ = self.resign().await;
@@ -228,7 +229,7 @@ impl Member {
                     // The request may have succeeded despite the error, so from now on this node must not give up after
                     // `timeout`.
                     is_unheard = false;
-                    if status.message() != warnings && began.elapsed() > WARN_AFTER {
+                    if status.message() != warnings && began.elapsed() > WARNING_DELAY {
                         let (host, port) = (&joining.host, joining.port);
                         tracing::warn!("{host}:{port} has not admitted this node yet: {}", status.message());
                         status.message().clone_into(&mut warnings);
@@ -240,14 +241,15 @@ impl Member {
                 self.store().set_joining(None).await.map_err(|error| self.disk_failure(&error))?;
                 return self.begin().await.map(|()| Err(Error::Refused(refusal)));
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     async fn ask_to_join(&self, host: &str, port: u16, request: wire::JoinRequest) -> Result<wire::JoinReply, Status> {
-        let mut client = ClusterClient::new(self.0.channels.to_address(host, port)?);
-        let reply =
-            timeout(CHANGE_TIMEOUT, client.join(request)).await.map_err(|_| Status::unavailable("no answer"))?;
+        let mut client = ClusterClient::new(self.0.channels.to_address(host, port, self.timing().lease)?);
+        let reply = timeout(self.within(CHANGE_TIMEOUT), client.join(request))
+            .await
+            .map_err(|_| Status::unavailable("no answer"))?;
         reply.map(|reply| reply.into_inner()).inspect_err(|status| self.note_refusal(status))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use cluster::{Change, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down};
+use cluster::{Change, Deadline, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError};
 use openraft::metrics::WaitError;
@@ -19,9 +19,9 @@ use crate::raft::{self, Membership};
 use crate::{report_codec, wire};
 
 /// A smaller difference between the two clocks is taken for a delay between reading them.
-const SUSPENSION_MIN: Duration = Duration::from_millis(10);
-/// How long a stopping node waits for a change of voters. The server ends its whole handover after 10 s.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(8);
+const CLOCK_READ_DELAY: Duration = Duration::from_millis(10);
+/// How long a stopping node waits for a change of voters.
+const STOP_WAIT_MAX: Deadline = Deadline::new(8000, 200);
 
 /// Notices that the host was suspended. Raft measures time with `Instant`, which stands still meanwhile.
 pub(super) struct Suspension {
@@ -39,7 +39,7 @@ impl Suspension {
     /// The time since `then`; `None` if the host may have been suspended since.
     fn elapsed(&mut self, then: Instant, now: Duration) -> Option<Duration> {
         let (before, instant) = std::mem::replace(&mut self.read, (now, Instant::now()));
-        if now.saturating_sub(before) > self.read.1 - instant + SUSPENSION_MIN {
+        if now.saturating_sub(before) > self.read.1 - instant + CLOCK_READ_DELAY {
             self.noticed_at = Some(self.read.1);
         }
         self.noticed_at.is_none_or(|noticed_at| noticed_at < then).then(|| then.elapsed())
@@ -76,14 +76,11 @@ impl Member {
             return Err(Status::failed_precondition("the cluster has been recovered without that node"));
         }
         self.check_instance(id, request.place, request.sequence)?;
-        let acked_ago = match metrics.last_quorum_acked {
+        let membership = metrics.membership_config.membership();
+        let acked_ago = match current.acks.of_majority(membership, current.id, metrics.current_term, Instant::now()) {
             _ if metrics.last_applied.is_none_or(|last| last.leader_id.term != metrics.current_term) => None,
-            _ if metrics.membership_config.membership().voter_ids().eq([current.id]) => Some(Duration::ZERO),
-            Some(acked) => {
-                let acked_at = Instant::now().checked_sub(openraft::Instant::elapsed(&acked.into_inner()));
-                acked_at.and_then(|at| lock(&self.0.suspension).elapsed(at, self.0.host.now()))
-            }
-            None => None,
+            _ if membership.voter_ids().eq([current.id]) => Some(Duration::ZERO),
+            acked_at => acked_at.and_then(|at| lock(&self.0.suspension).elapsed(at, self.0.host.now())),
         };
         let (now, view) = (self.0.began.elapsed(), Arc::clone(&current.views.borrow()));
         // This happens when a voter was restored from a backup, and then helped to elect a leader that was behind.
@@ -187,7 +184,7 @@ impl Member {
             let view = current.views.borrow();
             !view.nodes().is_empty() && voters.any(|voter| view.node(voter.node).is_none())
         };
-        let wait = current.raft.wait(Some(STOP_WAIT_MAX));
+        let wait = current.raft.wait(Some(self.within(STOP_WAIT_MAX)));
         // A follower is not needed once it has the last entry of the change, and may never learn of its commit.
         let is_replaced = |now: &openraft::RaftMetrics<raft::Types>| {
             let config = if now.state.is_leader() { &now.committed_membership_config } else { &now.membership_config };

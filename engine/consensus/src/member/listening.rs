@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster::Deadline;
 use tonic::service::InterceptorLayer;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
@@ -29,6 +30,7 @@ const WINDOW_BYTES: u32 = 256 * 1024;
 const STREAMS_MAX: u32 = 256;
 /// How often an idle incoming connection is pinged, so that those of dead hosts are closed.
 const PING_EVERY: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Deadline = Deadline::new(20_000, 100);
 
 impl Member {
     pub(super) fn listen(&self, listener: TcpListener) -> Result<impl Future<Output = ()> + use<>, Error> {
@@ -44,6 +46,7 @@ impl Member {
         let raft = RaftServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let server = tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(PING_EVERY))
+            .http2_keepalive_timeout(Some(self.within(PING_TIMEOUT)))
             .initial_connection_window_size(WINDOW_BYTES)
             .max_concurrent_streams(STREAMS_MAX)
             .layer(InterceptorLayer::new(Visitor::check_request))
@@ -70,7 +73,7 @@ impl Member {
     /// Refuses a request without valid credentials, or of a newer protocol.
     fn authenticate(&self, request: &Request<()>) -> Result<(), Status> {
         if self.0.has_stopped.load(Ordering::Relaxed) {
-            return Err(Status::unavailable("that node no longer participates in the cluster"));
+            return Err(Status::unavailable("that node does not participate in the cluster now"));
         }
         if !self.admits(request) {
             return Err(Status::unauthenticated(REFUSAL));

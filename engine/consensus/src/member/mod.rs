@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "leases and timeouts use the host's clock")]
 
 mod address;
+mod disk;
 mod elections;
 mod health;
 mod joining;
@@ -26,7 +27,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Change, Grant, Health, Healths, Node, NodeId, Parameters, Report, SharedUser, Supervisor, Timing, UserTable, View,
+    Change, Deadline, Grant, Health, Healths, Node, NodeId, Parameters, Report, SharedUser, Supervisor, Timing,
+    UserTable, View,
 };
 use environment::Environment;
 use futures_util::future::BoxFuture;
@@ -35,6 +37,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
+use crate::acks::Acks;
 use crate::channels::{Channels, Secret};
 use crate::error::Error;
 use crate::links::Links;
@@ -46,9 +49,9 @@ use crate::warnings::RateLimitedLog;
 use crate::{codec, wire};
 
 /// How long a proposal is retried while there is no leader.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Deadline = Deadline::new(10_000, 300);
 /// Delay between retries.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The interface through which consensus queries and controls this node's cache.
 pub trait Host: Send + Sync + 'static {
@@ -103,6 +106,8 @@ pub trait Host: Send + Sync + 'static {
     /// A random secret for a cluster.
     fn new_secret(&self) -> String;
 
+    /// Reports why this node takes no part in the cluster, or with `None` that it does again.
+    fn note_fault(&self, error: Option<&Error>);
     /// Reports the state of Raft.
     fn note_raft(&self, status: RaftStatus);
 
@@ -201,6 +206,7 @@ struct Current {
     /// When this instance started.
     began: Instant,
     raft: Raft<Types, Machine>,
+    acks: Acks,
     views: watch::Receiver<Arc<View>>,
     tables: watch::Receiver<Arc<UserTable>>,
 }
@@ -315,12 +321,13 @@ impl Member {
     /// Runs until the command channel closes.
     ///
     /// # Errors
-    /// A one-line message after a fatal disk or network error.
+    /// A one-line message after a fatal error. A failed disk is not fatal: the member waits until it works again.
     pub fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> BoxFuture<'static, Result<(), Error>> {
         // An `async fn` is compiled in each crate that awaits it, and all of Raft and gRPC with it.
         Box::pin(async move {
             let ended = self.participate(orders).await;
             self.0.has_stopped.store(true, Ordering::Relaxed);
+            ended.as_ref().err().into_iter().for_each(|error| self.0.host.note_fault(Some(error)));
             if let Some(current) = self.take_current() {
                 // Unlike `Current::stop`, this does not wait for a state machine whose disk hangs.
                 let _ = current.raft.shutdown().await;
@@ -334,13 +341,8 @@ impl Member {
         for listener in lock(&self.0.listeners).drain(..) {
             loops.spawn(self.listen(listener)?);
         }
-        match self.store().joining().map_err(|error| self.unreadable(error))? {
-            // This node was stopped while joining a cluster, and may have been admitted, so it has to finish the join.
-            Some(joining) => self.finish_joining(&joining).await?.unwrap_or_else(|why| tracing::warn!("{why}")),
-            None if self.was_in_cluster() && self.store().log().map_err(|error| self.unreadable(error))?.is_none() => {
-                self.note_lost_log()
-            }
-            None => self.begin().await?,
+        while let Err(error) = self.resume().await {
+            self.await_disk(error).await?;
         }
         loops.spawn(self.clone().run_leader());
         loops.spawn(self.clone().run_health_exchange());
@@ -348,10 +350,26 @@ impl Member {
         loops.spawn(self.clone().run_user_keeper());
         tokio::select! {
             () = self.take_orders(orders) => Ok(()),
-            why = self.run_reporter() => Err(why),
-            ended = self.run_surveys() => ended,
-            ended = self.run_election_tuner() => ended,
+            why = self.run_with_disk() => Err(why),
         }
+    }
+
+    /// Continues from what the file says.
+    async fn resume(&self) -> Result<(), Error> {
+        let (joining, log) = (self.store().joining(), self.store().log());
+        let (joining, log) = (joining.map_err(|it| self.unreadable(it))?, log.map_err(|it| self.unreadable(it))?);
+        // A node that holds a lease must not be asked about a log that it has yet to open.
+        self.0.has_stopped.fetch_and(joining.is_none(), Ordering::Relaxed);
+        match joining {
+            // This node was stopped while joining a cluster, and may have been admitted, so it has to finish the join.
+            Some(joining) => self.finish_joining(&joining).await?.unwrap_or_else(|why| tracing::warn!("{why}")),
+            None if log.is_none() && self.known_view().nodes().len() > 1 && self.known_view().is_from_raft() => {
+                self.note_lost_log()
+            }
+            None => self.begin().await?,
+        }
+        self.0.has_stopped.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn take_orders(&self, mut orders: mpsc::UnboundedReceiver<Order>) {
@@ -408,6 +426,11 @@ impl Member {
 
     fn timing(&self) -> Timing {
         *lock(&self.0.timing)
+    }
+
+    /// The length of a deadline, at the longer of this node's timeout and the cluster's.
+    fn within(&self, deadline: Deadline) -> Duration {
+        deadline.of(self.timing().lease.max(self.known_view().lease()))
     }
 
     fn current(&self) -> Option<Current> {
@@ -485,7 +508,7 @@ impl Member {
     /// Commits the first view of a new log, as its only voter.
     async fn found(&self, restore: Option<wire::State>) -> Result<(), Error> {
         let current = self.require_current()?;
-        let applied = current.raft.wait(Some(CHANGE_TIMEOUT));
+        let applied = current.raft.wait(Some(self.within(CHANGE_TIMEOUT)));
         let is_leading = |it: &openraft::RaftMetrics<Types>| {
             it.state.is_leader() && it.last_applied.is_some_and(|last| last.leader_id.term == it.current_term)
         };
@@ -512,7 +535,9 @@ impl Member {
         let machine = Machine::open(self.store().clone()).map_err(|error| self.unreadable(error))?;
         let (views, mut tables) = (machine.views(), machine.tables());
         self.open_users(Arc::clone(&tables.borrow_and_update()));
-        let links = Links { own: self.0.plan.own, channels: self.0.channels.clone(), views: views.clone() };
+        let acks = Acks::default();
+        let links =
+            Links { own: self.0.plan.own, channels: self.0.channels.clone(), views: views.clone(), acks: acks.clone() };
         let config = Arc::new(self.config()?);
         let raft = Raft::new(log.member, config, links, self.store().clone(), machine).await.map_err(Error::library)?;
         if voters_at_start(&raft).await?.len() > 1 {
@@ -521,7 +546,7 @@ impl Member {
         tokio::spawn(self.clone().forward_views(views.clone()));
         tokio::spawn(self.clone().forward_users(tables.clone()));
         let current =
-            Current { id: log.member, generation: log.generation, began: Instant::now(), raft, views, tables };
+            Current { id: log.member, generation: log.generation, began: Instant::now(), raft, acks, views, tables };
         *lock(&self.0.current) = Some(current.clone());
         Ok(current)
     }

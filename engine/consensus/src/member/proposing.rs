@@ -8,7 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::{CHANGE_TIMEOUT, Current, Member, RETRY_AFTER, lock};
+use super::{CHANGE_TIMEOUT, Current, Member, RETRY_DELAY, lock};
 use crate::channels::NodeChannel;
 use crate::error::Error;
 use crate::raft::{self, Applied};
@@ -71,8 +71,8 @@ impl Member {
                     }
                     return Ok(applied);
                 }
-                Err(status) if began.elapsed() >= CHANGE_TIMEOUT => return Err(status.into()),
-                Err(_) => sleep(RETRY_AFTER).await,
+                Err(status) if began.elapsed() >= self.within(CHANGE_TIMEOUT) => return Err(status.into()),
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -98,7 +98,7 @@ impl Member {
         may_relay: bool,
     ) -> Result<Applied, Status> {
         let request = wire::ProposeRequest { change: Some(codec::change(change)), place: self.0.plan.place, may_relay };
-        let reply = timeout(CHANGE_TIMEOUT, client.propose(request)).await.map_err(|_| no_leader())?;
+        let reply = timeout(self.within(CHANGE_TIMEOUT), client.propose(request)).await.map_err(|_| no_leader())?;
         let reply = reply.inspect_err(|status| self.note_refusal(status))?.into_inner();
         Ok(if reply.refusal.is_empty() { Ok(reply.epoch) } else { Err(reply.refusal) })
     }
@@ -106,7 +106,7 @@ impl Member {
     /// Appends a change to the log, as the leader.
     pub(crate) async fn write(&self, change: Change) -> Result<Applied, Status> {
         // A partitioned leader would otherwise wait forever.
-        let written = timeout(CHANGE_TIMEOUT, self.require_current()?.raft.client_write(change)).await;
+        let written = timeout(self.within(CHANGE_TIMEOUT), self.require_current()?.raft.client_write(change)).await;
         let written = written.map_err(|_| Status::unavailable("a majority of the voters does not respond"))?;
         written.map(|response| response.data).map_err(|error| match error.forward_to_leader() {
             Some(_) => Status::unavailable("the Raft leader has changed"),

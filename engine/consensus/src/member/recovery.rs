@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{Node, View};
+use cluster::{Deadline, Node, View};
 use openraft::async_runtime::WatchReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -26,16 +26,16 @@ use crate::{codec, raft, wire};
 /// The pause between the surveys of a node without a lease.
 const SURVEY_EVERY: Duration = Duration::from_millis(200);
 /// How long a survey waits for responses, and how long one for a recovery does.
-const SURVEY_TIMEOUT: Duration = Duration::from_millis(300);
-const RECOVERY_SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+const SURVEY_TIMEOUT: Deadline = Deadline::new(300, 30);
+const RECOVERY_SURVEY_TIMEOUT: Deadline = Deadline::new(2000, 50);
 /// The most nodes that one survey asks.
 const SURVEYED_MAX: usize = 16;
 /// How long a new Raft instance ignores nodes that do not know it: their views may not have its admission yet.
-pub(super) const ADMISSION_DELAY: Duration = Duration::from_secs(2);
+pub(super) const ADMISSION_TIMEOUT: Deadline = Deadline::new(2000, 100);
 /// A node that had a lease this recently, when it learns that it has been forgotten, was removed by an operator.
-const REMOVED_WITHIN: Duration = Duration::from_secs(10);
+const REMOVED_WITHIN: Deadline = Deadline::new(10_000, 300);
 /// How long a node without a log waits for a majority before it suggests a recovery.
-const HINT_AFTER: Duration = Duration::from_secs(10);
+const HINT_AFTER: Deadline = Deadline::new(10_000, 300);
 /// How far a recovery raises the epoch, to pass the views that only the lost nodes had.
 const EPOCH_JUMP: u64 = 4096;
 
@@ -137,9 +137,9 @@ impl Member {
             let asked = known.nodes().iter().filter(is_asked);
             let count = asked.clone().count();
             let asked = asked.cycle().skip(round * SURVEYED_MAX % count.max(1)).take(count.min(SURVEYED_MAX));
-            let responses = self.survey(asked.collect(), false, SURVEY_TIMEOUT).await;
+            let responses = self.survey(asked.collect(), false, self.within(SURVEY_TIMEOUT)).await;
             if is_lost && self.may_elect(&responses) {
-                self.0.host.expect_lease(self.0.host.now() + (SURVEY_EVERY + SURVEY_TIMEOUT) * 3);
+                self.0.host.expect_lease(self.0.host.now() + (SURVEY_EVERY + self.within(SURVEY_TIMEOUT)) * 3);
             }
             let lifecycle = self.0.lifecycle.lock().await;
             if member == self.current().map(|current| current.id) {
@@ -181,7 +181,7 @@ impl Member {
         let newest = replies().map(|(_, reply)| reply.generation).max();
         let sponsor = replies().find(|(_, reply)| reply.is_leased && Some(reply.generation) == newest);
         let Some((sponsor, _)) = sponsor else {
-            if since.elapsed() > HINT_AFTER {
+            if since.elapsed() > self.within(HINT_AFTER) {
                 let hint = "start the other nodes, or run PINION RECOVER on one node if they are lost for good";
                 self.0.warnings.warn(format!("no node with a majority answers, so this one cannot rejoin; {hint}"));
             }
@@ -208,14 +208,14 @@ impl Member {
             return Some("the cluster has lost changes that this node has applied, as after the restore of a backup");
         }
         let is_informed = reply.is_leased && reply.generation == current.generation && reply.epoch >= epoch;
-        if !is_informed || current.began.elapsed() < ADMISSION_DELAY || standing.is_removed {
+        if !is_informed || current.began.elapsed() < self.within(ADMISSION_TIMEOUT) || standing.is_removed {
             return None;
         }
         if reply.knows_node {
             return (!reply.members.contains(&current.id)).then_some("the cluster does not know this node's Raft log");
         }
         let leased_until = *lock(&self.0.leased_until);
-        standing.is_removed = !leased_until.is_zero() && self.0.host.now() < leased_until + REMOVED_WITHIN;
+        standing.is_removed = !leased_until.is_zero() && self.0.host.now() < leased_until + self.within(REMOVED_WITHIN);
         if standing.is_removed {
             self.0.host.revoke();
             tracing::warn!("this node has been removed from its cluster; it asks to join again if it is restarted");
@@ -234,9 +234,9 @@ impl Member {
         let (_lifecycle, known) = (self.0.lifecycle.lock().await, self.known_view());
         let others = known.nodes().iter().filter(|node| node.id != self.0.plan.own);
         // The last leases of the lost majority end at slightly different times.
-        let leases_end = Instant::now() + Duration::from_millis(known.parameters.lease_ms).max(self.timing().lease);
+        let leases_end = Instant::now() + known.lease().max(self.timing().lease);
         let responses = loop {
-            let responses = self.survey(others.clone().collect(), true, RECOVERY_SURVEY_TIMEOUT).await;
+            let responses = self.survey(others.clone().collect(), true, self.within(RECOVERY_SURVEY_TIMEOUT)).await;
             let is_any_leased = responses.iter().any(|(_, reply)| reply.as_ref().is_ok_and(|reply| reply.is_leased));
             if !is_any_leased || Instant::now() > leases_end {
                 break responses;

@@ -11,13 +11,13 @@ use tokio::time::{sleep, timeout};
 
 use super::leading::{chosen_voters, wanted_voters};
 use super::proposing::await_other_leader;
-use super::{Current, Member, RETRY_AFTER, RaftStatus, lock};
+use super::{Current, Member, RETRY_DELAY, RaftStatus, lock};
 use crate::error::Error;
 use crate::route::{Route, first_reply};
 use crate::{report_codec, wire};
 
 /// Time allowed for the cores to apply a new view before the next report.
-const VIEW_APPLIED_AFTER: Duration = Duration::from_millis(6);
+const VIEW_APPLY_DELAY: Duration = Duration::from_millis(6);
 /// After this many consecutive late responses from the leader, this node's lease has expired.
 const LATE_MAX: u32 = 3;
 /// While responses stay late, this node pauses its reports once in this many.
@@ -52,7 +52,7 @@ impl Member {
             }
             let has_surveyed = lock(&self.0.standing).has_surveyed || self.known_view().nodes().len() == 1;
             let Some(mut current) = self.current().filter(|_| has_surveyed) else {
-                sleep(RETRY_AFTER).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             self.note_raft(&current);
@@ -87,11 +87,11 @@ impl Member {
             // yet.
             let is_calm = grant.is_some_and(|grant| !grant.lease.is_zero() && grant.settled.min(report.epoch) >= epoch);
             if !is_calm || !self.are_users_settled() {
-                sleep(RETRY_AFTER.min(every)).await;
+                sleep(RETRY_DELAY.min(every)).await;
             } else if elapsed < every {
                 tokio::select! {
                     () = self.next_round(every) => {}
-                    () = current.await_change() => sleep(VIEW_APPLIED_AFTER).await,
+                    () = current.await_change() => sleep(VIEW_APPLY_DELAY).await,
                 }
             }
         }

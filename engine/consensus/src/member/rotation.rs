@@ -47,7 +47,7 @@ impl Member {
     pub(super) async fn rotate_secret(&self) -> Result<(), String> {
         let version = self.request_rotation(self.known_view().epoch(), |_| true).await?;
         let is_done = |state: &UserState| state.table.version >= version && !state.table.rotation.is_pending();
-        if self.await_users(CHANGE_TIMEOUT, is_done).await { Ok(()) } else { Err(INCOMPLETE.to_owned()) }
+        if self.await_users(self.within(CHANGE_TIMEOUT), is_done).await { Ok(()) } else { Err(INCOMPLETE.to_owned()) }
     }
 
     /// Commits the request for a new secret, and returns the version of the table that has it.
@@ -56,7 +56,7 @@ impl Member {
         let is_ready = |state: &UserState, version| {
             state.table.version >= version && state.standing.is_some_and(|it| it.can_rotate)
         };
-        while self.await_users(CHANGE_TIMEOUT, |state| is_ready(state, version)).await {
+        while self.await_users(self.within(CHANGE_TIMEOUT), |state| is_ready(state, version)).await {
             let known = self.user_table();
             if known.secret.is_empty() || !is_needed(&known) {
                 return Ok(known.version);

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Change, Rotation, SharedUser, UserTable};
+use cluster::{Change, Deadline, Rotation, SharedUser, UserTable};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Request;
@@ -23,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::{codec, wire};
 
 /// How long a change waits for nodes that have just started or joined to report that they support the table.
-const SUPPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const SUPPORT_TIMEOUT: Deadline = Deadline::new(3000, 100);
 
 /// What this node knows about the table.
 #[derive(Default)]
@@ -163,7 +163,7 @@ impl Member {
             let is_known = state.table.version > 0 || self.known_view().nodes().len() == 1;
             state.table.users.is_some() || is_known && state.standing.is_some_and(|it| !it.has_older_nodes)
         };
-        if !self.await_users(SUPPORT_TIMEOUT, is_supported).await {
+        if !self.await_users(self.within(SUPPORT_TIMEOUT), is_supported).await {
             return Err("TRYAGAIN users can change once every node is up and runs a version that has them".to_owned());
         }
         let known = self.user_table();
@@ -176,11 +176,11 @@ impl Member {
         if self.propose(Change::Users { table }).await.map_err(unknown)?.is_err() {
             return Ok(false);
         }
-        let lease = Duration::from_millis(self.known_view().parameters.lease_ms).max(self.timing().lease);
+        let lease = self.known_view().lease().max(self.timing().lease);
         let is_settled = |state: &UserState| {
             state.applied_version > base && state.standing.is_some_and(|it| it.settled_version > base)
         };
-        match self.await_users(CHANGE_TIMEOUT + lease * 2, is_settled).await {
+        match self.await_users(self.within(CHANGE_TIMEOUT) + lease * 2, is_settled).await {
             true => Ok(true),
             false => Err("TRYAGAIN the change is committed, but not all nodes have confirmed it".to_owned()),
         }

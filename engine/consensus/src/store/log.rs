@@ -26,7 +26,7 @@ impl Store {
     /// True if this node follows the leader with this vote, and has the entry `previous` on disk.
     pub(crate) fn has_accepted(&self, vote: &wire::Vote, previous: Option<&wire::LogId>) -> bool {
         let is_synced = |id: &wire::LogId| {
-            let log = self.0.database.begin_read().ok()?.open_table(LOG).ok()?;
+            let log = self.database().ok()?.begin_read().ok()?.open_table(LOG).ok()?;
             let entry = wire::Entry::decode(log.get(id.index).ok()??.value()).ok()?;
             Some(entry.id == Some(*id))
         };
@@ -40,7 +40,7 @@ impl Store {
         let in_range = unsynced.iter().filter(|(index, _)| range.contains(index));
         let mut newest: BTreeMap<u64, Vec<u8>> = in_range.map(|(index, entry)| (*index, entry.clone())).collect();
         drop(unsynced);
-        let log = self.0.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
+        let log = self.database()?.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
         let (mut stored, mut entries, mut bytes) = (log.range(range).map_err(failed)?, Vec::new(), 0);
         while bytes < bytes_max {
             let entry = match stored.next().transpose().map_err(failed)? {
@@ -93,7 +93,7 @@ impl RaftLogStorage<Types> for Store {
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let unsynced = lock(&self.0.unsynced).values().next_back().cloned();
         let purged = self.read::<wire::LogId>(PURGED)?.map(codec::read_log_id);
-        let log = self.0.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
+        let log = self.database()?.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
         let last = unsynced.or(log.last().map_err(failed)?.map(|(_, entry)| entry.value().to_vec()));
         let last = last.map(|entry| read_entry(&entry)).transpose()?.map(|entry| entry.log_id);
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })

@@ -20,7 +20,7 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -85,7 +85,8 @@ pub struct Store(Arc<Shared>);
 
 struct Shared {
     environment: Environment,
-    database: Database,
+    /// `None` after a failed attempt to open it again.
+    database: Mutex<Option<Arc<Database>>>,
     queue: Mutex<writer::Queue>,
     /// Encoded entries, by index, that have been appended and are not on disk yet.
     unsynced: Mutex<BTreeMap<u64, Vec<u8>>>,
@@ -102,10 +103,7 @@ impl Store {
     /// # Panics
     /// redb panics on some kinds of damage.
     pub fn open(environment: Environment, path: &Path) -> Result<Store, StoreError> {
-        let mut database = Database::create(path).map_err(failed)?;
-        if !database.check_integrity().map_err(failed)? {
-            return Err(StoreError::Damaged("a checksum does not match".to_owned()));
-        }
+        let database = Mutex::new(Some(Arc::new(open_checked(path)?)));
         let (queue, unsynced, vote) = Default::default();
         let store = Store(Arc::new(Shared { environment, database, queue, unsynced, vote }));
         store.write(Durability::Immediate, |write| {
@@ -117,6 +115,35 @@ impl Store {
         Ok(store)
     }
 
+    /// Opens the file again after a failure, and forgets the writes that have not reached it. Raft must not be running.
+    ///
+    /// # Errors
+    /// It still cannot be written.
+    pub(crate) async fn reopen(&self, path: PathBuf) -> io::Result<()> {
+        // This fails too, but only after all earlier writes.
+        let _ = self.sync().await;
+        let store = self.clone();
+        let reopen = move || {
+            let old = lock(&store.0.database).take();
+            drop(old);
+            // A file that has been removed would be created empty, and the node would forget its vote.
+            std::fs::metadata(&path)?;
+            let database = open_checked(&path).map_err(|error| io::Error::other(format!("{error:?}")))?;
+            *lock(&store.0.database) = Some(Arc::new(database));
+            store.write(Durability::Immediate, check_format)
+        };
+        let environment = self.0.environment;
+        environment.run_job(move || environment.write_with(reopen)).await?;
+        lock(&self.0.unsynced).clear();
+        *lock(&self.0.vote) = self.read(VOTE)?;
+        lock(&self.0.queue).failure = None;
+        Ok(())
+    }
+
+    fn database(&self) -> io::Result<Arc<Database>> {
+        lock(&self.0.database).clone().ok_or_else(|| io::Error::other("the file is closed"))
+    }
+
     /// The node that this log belongs to, if it says so.
     ///
     /// # Errors
@@ -124,7 +151,7 @@ impl Store {
     pub fn node_id(&self) -> Result<Option<NodeId>, StoreError> {
         let Some(log) = self.log()? else { return Ok(None) };
         let mut memberships = Vec::from_iter(self.read::<wire::State>(STATE)?.and_then(|state| state.membership));
-        let entries = self.0.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
+        let entries = self.database()?.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
         for entry in entries.iter().map_err(failed)? {
             let entry = wire::Entry::decode(entry.map_err(failed)?.1.value()).map_err(io::Error::other)?;
             if let Some(wire::entry::Payload::Membership(membership)) = entry.payload {
@@ -140,14 +167,14 @@ impl Store {
         durability: Durability,
         change: impl FnOnce(&WriteTransaction) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut write = self.0.database.begin_write().map_err(failed)?;
+        let mut write = self.database()?.begin_write().map_err(failed)?;
         write.set_durability(durability).map_err(failed)?;
         change(&write)?;
         write.commit().map_err(failed)
     }
 
     fn read<M: Message + Default>(&self, name: &str) -> io::Result<Option<M>> {
-        let notes = self.0.database.begin_read().map_err(failed)?.open_table(NOTES).map_err(failed)?;
+        let notes = self.database()?.begin_read().map_err(failed)?.open_table(NOTES).map_err(failed)?;
         let note = notes.get(name).map_err(failed)?;
         note.map(|note| M::decode(note.value()).map_err(io::Error::other)).transpose()
     }
@@ -195,6 +222,14 @@ impl Store {
     /// How long the latest sync took.
     pub(crate) fn sync_time(&self) -> Duration {
         lock(&self.0.queue).sync_time
+    }
+}
+
+fn open_checked(path: &Path) -> Result<Database, StoreError> {
+    let mut database = Database::create(path).map_err(failed)?;
+    match database.check_integrity().map_err(failed)? {
+        true => Ok(database),
+        false => Err(StoreError::Damaged("a checksum does not match".to_owned())),
     }
 }
 

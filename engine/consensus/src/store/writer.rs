@@ -1,6 +1,6 @@
 //! Runs writes to the file in order, on a thread that may block, so that Raft keeps answering during a slow sync.
 //!
-//! Invariant: after one write has failed, all later ones fail. The file therefore never has a gap.
+//! Invariant: after one write has failed, all later ones fail until the file is reopened. So it never has a gap.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::Store;
 use crate::member::lock;
 
 /// How long a write stays unsynced if no other follows.
-const SYNC_AFTER: Duration = Duration::from_millis(200);
+const SYNC_DELAY: Duration = Duration::from_millis(200);
 
 type Write = Box<dyn FnOnce(&WriteTransaction) -> io::Result<()> + Send>;
 type OnSynced = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -26,7 +26,7 @@ pub(super) struct Queue {
     is_running: bool,
     /// The number of writes so far.
     count: u64,
-    failure: Option<String>,
+    pub failure: Option<String>,
     /// How long the latest sync took.
     pub sync_time: Duration,
     /// When the transaction in progress began.
@@ -51,7 +51,7 @@ impl Store {
         self.submit(Box::new(write), None);
         let (store, count) = (self.clone(), lock(&self.0.queue).count);
         tokio::spawn(async move {
-            tokio::time::sleep(SYNC_AFTER).await;
+            tokio::time::sleep(SYNC_DELAY).await;
             if lock(&store.0.queue).count == count {
                 // The next write reports a failure.
                 let _ = store.sync().await;

@@ -109,6 +109,8 @@ impl Host for FakeHost {
 
     fn note_commit(&self, _: Duration) {}
 
+    fn note_fault(&self, _: Option<&consensus::Error>) {}
+
     fn note_raft(&self, RaftStatus { leader, voter_count, .. }: RaftStatus) {
         let mut data = self.0.lock().unwrap();
         (data.leader, data.voter_count) = (leader, voter_count);

@@ -53,6 +53,9 @@ fn check_not_stopped(clustering: &Clustering) -> Result<(), Error> {
     match (stats.is_handing_over && !stats.is_leaving, stats.must_cancel_migrations) {
         (true, _) => Err(Error::Unexpected("this node is shutting down".to_owned())),
         (_, true) => Err(Error::Unexpected("the migration was cancelled".to_owned())),
+        _ if stats.requested_failovers > 0 && !stats.is_leaving => {
+            Err(Error::Unexpected("a planned failover goes first".to_owned()))
+        }
         _ => Ok(()),
     }
 }

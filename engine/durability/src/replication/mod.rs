@@ -6,10 +6,8 @@ mod node_id;
 pub mod primary;
 mod proof;
 pub mod replica;
-mod tail;
 
 pub use self::link_tls::open_link;
 pub use self::login::log_in;
 pub use self::node_id::{check_node_id, fetch_node_id};
 pub use self::proof::TimedCluster;
-pub use self::tail::SharedTail;

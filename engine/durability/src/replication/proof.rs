@@ -17,8 +17,6 @@ use cache::Clustering;
 use client::request;
 use reactor::{HostClock, Pulses};
 
-use crate::replication::tail::SharedTail;
-
 const MARK: &str = "sync:";
 /// A replica asks this many times per bound, so that a late answer does not end its proof.
 const QUESTIONS_PER_BOUND: u64 = 3;
@@ -62,8 +60,6 @@ pub struct TimedCluster {
     pub clock: HostClock,
     /// The signs of life that its lease depends on.
     pub pulses: Arc<Pulses>,
-    /// What it has kept of its primary's stream.
-    pub tail: SharedTail,
 }
 
 /// The primary's side.

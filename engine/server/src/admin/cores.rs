@@ -111,8 +111,8 @@ impl<T> Reports<T> {
 
 /// The admin thread's view of the cores.
 pub struct Cores {
-    heartbeats: Vec<Arc<AtomicU64>>,
-    mono_us: Box<dyn Fn() -> u64>,
+    /// When they have last ticked.
+    pub heartbeats: Heartbeats,
     /// Their counters.
     pub stats: Reports<Report>,
     /// Their lists of keys.
@@ -121,21 +121,34 @@ pub struct Cores {
 
 impl Cores {
     /// Creates both ends of the channels of `count` cores. `mono_us` reads their clock, and `doorbells` wakes them.
-    pub fn new(count: usize, mono_us: impl Fn() -> u64 + 'static, doorbells: Waker) -> (Cores, Vec<Reporter>) {
+    pub fn new(
+        count: usize,
+        mono_us: impl Fn() -> u64 + Send + Sync + 'static,
+        doorbells: Waker,
+    ) -> (Cores, Vec<Reporter>) {
         let (stats, keys) = (Reports::new(doorbells.clone()), Reports::new(doorbells));
-        let mut cores = Cores { heartbeats: Vec::new(), mono_us: Box::new(mono_us), stats, keys };
+        let mut cores = Cores { heartbeats: Heartbeats { times: Vec::new(), mono_us: Arc::new(mono_us) }, stats, keys };
         let add_core = |_| {
             let heartbeat = Arc::<AtomicU64>::default();
-            cores.heartbeats.push(Arc::clone(&heartbeat));
+            cores.heartbeats.times.push(Arc::clone(&heartbeat));
             Reporter { heartbeat, stats: cores.stats.add_core(), keys: cores.keys.add_core() }
         };
         let reporters = (0..count).map(add_core).collect();
         (cores, reporters)
     }
+}
 
+/// The time of each core's last tick. Any thread can read it.
+#[derive(Clone)]
+pub struct Heartbeats {
+    times: Vec<Arc<AtomicU64>>,
+    mono_us: Arc<dyn Fn() -> u64 + Send + Sync>,
+}
+
+impl Heartbeats {
     /// A core that has not ticked yet.
     pub fn starting(&self) -> Option<usize> {
-        self.heartbeats.iter().position(|heartbeat| heartbeat.load(Ordering::Relaxed) == 0)
+        self.times.iter().position(|heartbeat| heartbeat.load(Ordering::Relaxed) == 0)
     }
 
     /// The core with the oldest heartbeat and its age, if that is too old.
@@ -143,12 +156,46 @@ impl Cores {
         let now_us = (self.mono_us)();
         let silence =
             |at_us: &Arc<AtomicU64>| Duration::from_micros(now_us.saturating_sub(at_us.load(Ordering::Relaxed)));
-        let silences = self.heartbeats.iter().map(silence).enumerate();
+        let silences = self.times.iter().map(silence).enumerate();
         silences.max_by_key(|(_, silence)| *silence).filter(|(_, silence)| *silence > SILENCE_MAX)
     }
 
     /// The name of a core in messages.
     pub fn name(&self, core: usize) -> String {
-        if self.heartbeats.len() == 1 { "the core".to_owned() } else { format!("core {core}") }
+        if self.times.len() == 1 { "the core".to_owned() } else { format!("core {core}") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run<T>(test: impl Future<Output = T>) -> T {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.expect("a runtime").block_on(test)
+    }
+
+    #[test]
+    fn a_core_is_stalled_after_two_seconds_without_a_tick() {
+        run(async {
+            let began = Instant::now();
+            let mono_us = move || began.elapsed().as_micros() as u64 + 1;
+            let (Cores { heartbeats, .. }, reporters) = Cores::new(1, mono_us, Waker::noop().clone());
+            assert_eq!(heartbeats.starting(), Some(0));
+            reporters[0].heartbeat.store(mono_us(), Ordering::Relaxed);
+            time::advance(Duration::from_millis(1900)).await;
+            assert_eq!((heartbeats.starting(), heartbeats.stalled()), (None, None));
+            time::advance(Duration::from_millis(200)).await;
+            assert_eq!(heartbeats.stalled(), Some((0, Duration::from_millis(2100))));
+        });
+    }
+
+    #[test]
+    fn a_request_for_reports_times_out_after_a_second() {
+        run(async {
+            let ((cores, _reporters), began) = (Cores::new(1, || 0, Waker::noop().clone()), Instant::now());
+            assert_eq!(cores.stats.collect().await.unwrap_err(), "a core did not report within one second\n");
+            assert_eq!(began.elapsed(), REPORT_WAIT_MAX);
+        });
     }
 }

@@ -7,7 +7,7 @@ pub mod http;
 pub mod log_writer;
 pub mod logs;
 pub mod metrics;
-pub mod probes;
 pub mod process;
+pub mod service;
 pub mod signals;
 pub mod status;

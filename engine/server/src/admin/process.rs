@@ -1,24 +1,24 @@
-//! The state of the process that the status, the metrics and the probes read besides the cores' reports.
+//! The state of the process that the status and the metrics read besides the cores' reports.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use cache::{Clustering, Origins, PrimaryRole, PublishedStatus, ReplicaRole, SaveState};
 use reactor::HostClock;
 use settings::LiveSettings;
 
 use crate::admin::event_log::IncidentQueue;
+use crate::admin::service::Service;
 
 /// Handles to the shared state.
 #[derive(Clone)]
 pub struct Process {
     /// The clock that leases refer to.
     pub clock: HostClock,
+    /// The state of service.
+    pub service: Service,
     /// The current settings and users.
     pub live: LiveSettings,
-    /// Set at shutdown.
-    pub stopping: Arc<AtomicBool>,
     /// Snapshots and loading.
     pub saves: SaveState,
     /// The replicas and the AOF.

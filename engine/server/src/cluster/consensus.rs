@@ -78,9 +78,8 @@ pub fn start(
     control.spawn(async move {
         tokio::select! {
             () = repairer.run(environment, member.clone()) => {}
-            ended = member.run(orders) => if let Err(error) = ended {
-                tracing::error!("consensus stopped, so this node no longer participates in the cluster: {error}");
-            },
+            // The member has reported its error.
+            _ = member.run(orders) => {}
         }
         clustering.stats().is_ready = false;
     });

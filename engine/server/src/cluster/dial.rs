@@ -1,16 +1,14 @@
 //! Opens blocking connections to the client port of other nodes, logged in as a peer.
 
-use std::time::Duration;
-
 use cache::{Clustering, NODE_NAME_PREFIX};
 use client::{Connection, Error};
-use cluster::{NodeId, View};
+use cluster::{Deadline, NodeId, View};
 use durability::replication::{check_node_id, log_in, open_link};
 use reactor::PeerProtocol;
 use settings::{LiveSettings, Settings};
 
 /// The timeout for connecting to a node and for each reply, unless the caller changes it.
-pub const TIMEOUT: Duration = Duration::from_secs(1);
+pub const TIMEOUT: Deadline = Deadline::new(1000, 50);
 /// Longest reply, in bytes, unless the caller changes it. PINION NODES in a large cluster is the longest.
 const REPLY_BYTES_MAX: usize = 4 << 20;
 
@@ -44,7 +42,8 @@ pub fn connect_as_peer(
     may_relay: bool,
     dialer: &Dialer,
 ) -> Result<Connection, Error> {
-    let open = |address| open_link(address, TIMEOUT, &dialer.live, dialer.clustering.as_ref());
+    let timeout = TIMEOUT.of(dialer.live.settings().lease());
+    let open = |address| open_link(address, timeout, &dialer.live, dialer.clustering.as_ref());
     Connection::connect_with(address, open, |node| {
         node.set_reply_bytes_max(REPLY_BYTES_MAX);
         log_in(node, &dialer.live)?;

@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cache::config::Config;
-use cache::{Clustering, PrimaryRole, ReplicaLinkStats, ReplicaRole, SaveState};
-use cluster::{Grant, Health, Healths, Node, Position, Promotion, Report, Status, Timing, UserTable, View};
+use cache::{Clustering, PrimaryRole, RaftFault, ReplicaLinkStats, ReplicaRole, SaveState};
+use cluster::{
+    Cause, Deadline, Grant, Health, Healths, Node, Position, Promotion, Report, Status, Timing, UserTable, View,
+};
 use consensus::{Host, RaftStatus};
-use durability::replication::SharedTail;
 use reactor::{Clock, CoreMessage, HostClock, Pulses, WakingSender};
 use settings::LiveSettings;
 
@@ -17,7 +18,7 @@ use crate::cluster::lost_shard;
 use crate::cluster::watchdog::Watchdog;
 
 /// A replica that has heard nothing from its primary for this long misses writes. A primary sends ten PINGs a second.
-const LINK_SILENCE_MAX: Duration = Duration::from_millis(500);
+const LINK_SILENCE_MAX: Deadline = Deadline::new(500, 35);
 
 /// The parts of the server that the member needs.
 #[derive(Clone)]
@@ -38,8 +39,6 @@ pub struct HostParts {
     pub saves: SaveState,
     /// The signs of life of the other threads.
     pub pulses: Arc<Pulses>,
-    /// What this node has kept of its primary's stream.
-    pub tail: SharedTail,
     /// The number of cores that have stopped.
     pub drained: Arc<AtomicUsize>,
 }
@@ -82,6 +81,8 @@ struct State {
     reported_at: Duration,
     pause: Option<(Duration, Duration)>,
     has_reported_as_primary: bool,
+    /// When it last reported as the writer of its shard.
+    wrote_at: Option<Duration>,
     /// The epoch of the last view in a shard that this node has lost.
     lost_shard_in: Option<u64>,
     /// See [`Promotion::missed`].
@@ -98,7 +99,7 @@ impl State {
         if !before.is_zero() && !lease.is_zero() && now - before > lease {
             self.pause = Some((self.pause.map_or(before, |(began, _)| began), now));
         }
-        self.pause.take_if(|(_, ended)| is_connected && now - *ended > LINK_SILENCE_MAX);
+        self.pause.take_if(|(_, ended)| is_connected && now - *ended > LINK_SILENCE_MAX.of(lease));
         self.pause.map_or(Duration::ZERO, |(began, _)| now - began)
     }
 }
@@ -114,6 +115,7 @@ impl ServerHost {
             reported_at,
             pause,
             has_reported_as_primary,
+            wrote_at: None,
             lost_shard_in,
             missed,
             answered_at,
@@ -219,7 +221,7 @@ impl ServerHost {
             lag_max,
             missed,
             lacks_ssd_items,
-            kept_from: Some(self.parts.tail.start()),
+            kept_from: Some(self.parts.replica_role.tail().start()),
         }
     }
 }
@@ -255,7 +257,7 @@ impl Host for ServerHost {
             let settings = self.parts.live.settings();
             (settings.stall_timeout(), settings.cluster_replica_wait)
         };
-        let timing = Timing { lease: Duration::from_millis(cluster_state.view.parameters.lease_ms) };
+        let timing = Timing { lease: cluster_state.view.lease() };
         let stall = state.watchdog.check(timing.report_every(), timeout);
         state.is_stalled = stall.is_some();
         if state.watchdog.is_feed_stuck(timeout) {
@@ -277,6 +279,7 @@ impl Host for ServerHost {
         };
         if state.has_reported_as_primary {
             let (offset, stale_for) = (primary_role.stats().offset, copy.is_writer.then_some(Duration::ZERO));
+            state.wrote_at = copy.is_writer.then(|| self.now());
             return Report { offset, stale_for, ..common };
         }
         let ReplicaLinkStats { has_halted, whole_until_ms, .. } = link;
@@ -285,6 +288,22 @@ impl Host for ServerHost {
             (link.offset, self.lag(&link).map(|lag| lag.max(unsure_for)))
         } else {
             (0, None)
+        };
+        // A primary that has handed over has every write until then, also before it has synced with its successor.
+        state.wrote_at.take_if(|_| stale_for.is_some() || link.is_syncing);
+        let handover = cluster_state
+            .view
+            .failovers
+            .recent
+            .iter()
+            .rfind(|it| it.primary == cluster_state.own || Some(it.successor) == cluster_state.myself().primary);
+        let handover = handover.filter(|it| {
+            (it.primary, Some(it.successor), it.loss.cause)
+                == (cluster_state.own, cluster_state.myself().primary, Cause::Planned)
+        });
+        let (stale_for, whole_until_ms) = match state.wrote_at.zip(handover) {
+            Some((at, failover)) => (Some(self.now() - at), failover.loss.at_ms),
+            None => (stale_for, whole_until_ms),
         };
         let promotion = self.promotion(state.missed, link.is_receiving_ssd_items);
         Report { offset, stale_for, has_halted, whole_until_ms, promotion, ..common }
@@ -327,10 +346,12 @@ impl Host for ServerHost {
         let must_halt = grant.must_halt || lock(&self.views).is_held;
         self.parts.replica_role.halt(must_halt);
         let (link, now, mut state) = (self.parts.replica_role.stats(), self.now(), self.state());
+        let lease = self.parts.live.settings().lease();
         // A long gap between two answers says nothing about the primary.
-        let elapsed =
-            (now - std::mem::replace(&mut state.answered_at, now)).min(self.parts.live.settings().lease() / 2);
-        if link.primary.is_none() || link.is_connected && self.lag(&link).is_some_and(|lag| lag < LINK_SILENCE_MAX) {
+        let elapsed = (now - std::mem::replace(&mut state.answered_at, now)).min(lease / 2);
+        if link.primary.is_none()
+            || link.is_connected && self.lag(&link).is_some_and(|lag| lag < LINK_SILENCE_MAX.of(lease))
+        {
             state.missed = Duration::ZERO;
         } else if !must_halt {
             state.missed += elapsed;
@@ -375,6 +396,16 @@ impl Host for ServerHost {
         let mut stats = self.parts.clustering.stats();
         (stats.leader, stats.voter_count, stats.log_index) = (leader, voter_count, log_index);
         (stats.are_voters_settled, stats.vote) = (are_voters_settled, vote);
+    }
+
+    fn note_fault(&self, error: Option<&consensus::Error>) {
+        match error {
+            Some(error) => tracing::error!("this node takes no part in its cluster: {error}"),
+            None => tracing::info!("the Raft log can be written again, so this node returns to its cluster"),
+        }
+        self.parts
+            .clustering
+            .set_fault(error.map(|it| RaftFault { is_of_disk: it.is_of_disk(), text: it.to_string() }));
     }
 
     fn note_commit(&self, took: Duration) {

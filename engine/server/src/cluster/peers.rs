@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cache::{ClusterState, Clustering};
 use client::Error;
-use cluster::{Change, Move, View};
+use cluster::{Change, Deadline, Move, View};
 use consensus::{Applied, Order};
 use durability::migration::slots_command;
 use durability::replication::fetch_node_id;
@@ -28,7 +28,7 @@ use crate::control::Control;
 const PLAN_ATTEMPTS_MAX: u32 = 20;
 const PLAN_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a CLUSTER MEET waits for the join that an earlier one has started.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const JOIN_TIMEOUT: Deadline = Deadline::new(5000, 200);
 
 /// Why a cluster command has had no effect.
 #[derive(Debug, thiserror::Error)]
@@ -52,8 +52,8 @@ pub enum MigrationTask {
     Claim(Vec<u16>),
     /// Migrate slots to another primary.
     Move(Move),
-    /// Fail over to the replica at this host and port, or to any replica.
-    Failover(Option<(String, u16)>),
+    /// Fail over to the replica at this host and port, or to any replica. Also has the time of the request.
+    Failover(Option<(String, u16)>, Duration),
     /// Fail over and resign as the Raft leader, because this node is about to stop. Unless the timeout is zero, leave
     /// the cluster first.
     Leave(Duration),
@@ -103,7 +103,10 @@ impl Connect for PeerDialer {
                 (stats.must_cancel_migrations, stats.cancel_count) = (true, stats.cancel_count + 1);
                 let _ = tasks.send(MigrationTask::Cancel);
             }
-            Proposal::HandOver(successor) => _ = tasks.send(MigrationTask::Failover(successor)),
+            Proposal::HandOver(successor) => {
+                clustering.stats().requested_failovers += 1;
+                let _ = tasks.send(MigrationTask::Failover(successor, self.control.environment.now()));
+            }
             Proposal::Leave(timeout) => {
                 let mut stats = clustering.stats();
                 (stats.is_handing_over, stats.is_leaving) = (true, !timeout.is_zero());
@@ -179,7 +182,7 @@ fn meet_in_turn(
     let has_joined = state.view.nodes().len() == 1 && !is_alone();
     let order = if has_joined { meet(&clustering.cluster_state(), host, port, dialer)? } else { Some(order) };
     order.into_iter().for_each(|order| _ = orders.send(order));
-    dialer.live.environment().wait_until(JOIN_TIMEOUT, || !is_alone());
+    dialer.live.environment().wait_until(JOIN_TIMEOUT.of(state.view.lease()), || !is_alone());
     Ok(())
 }
 

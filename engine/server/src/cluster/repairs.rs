@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use cache::Clustering;
 use cluster::{
-    Change, Healths, Node, NodeId, Repair, Status, View, are_shards_synced, is_role_change_due, next_repair,
+    Change, Deadline, Healths, Node, NodeId, Repair, Status, View, are_shards_synced, is_role_change_due, next_repair,
 };
 use consensus::{Member, Order};
 use environment::Environment;
@@ -19,10 +19,10 @@ use tokio::sync::mpsc::UnboundedSender;
 
 /// The pause between two checks, and after a proposal.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A primary that is down, and still has its slots after this long, is reported.
-const UNSERVED_AFTER: Duration = Duration::from_secs(5);
+const UNSERVED_AFTER: Deadline = Deadline::new(5000, 100);
 
 /// The state of the repairs. Times are on the clock of `Environment::now`.
 pub struct Repairer {
@@ -93,13 +93,15 @@ impl Repairer {
         if let Some(repair) = repair.filter(is_due).filter(|_| proposer.is_some_and(|(_, id)| id == state.own)) {
             tracing::info!("repairing the cluster's layout: {}", repair.summary);
             let _ = self.orders.send(Order::Change(repair.change));
-            self.next_check_at = now + RETRY_AFTER;
+            self.next_check_at = now + RETRY_DELAY;
         }
     }
 
     /// Logs each primary that has failed without a replica taking over.
     fn report_unserved(&mut self, view: &View, healths: &Healths, now: Duration) {
-        let is_lost = |node: &&Node| self.down_since.get(&node.id).is_some_and(|since| now >= *since + UNSERVED_AFTER);
+        let is_lost = |node: &&Node| {
+            self.down_since.get(&node.id).is_some_and(|since| now >= *since + UNSERVED_AFTER.of(view.lease()))
+        };
         let lost: Vec<&Node> = view.nodes().iter().filter(|node| !node.slots.is_empty()).filter(is_lost).collect();
         for node in lost.iter().filter(|node| !self.unserved.contains(&node.id)) {
             let (count, id) = (cluster::slot_count(&node.slots), node.id);

@@ -32,7 +32,7 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 /// How long a request to the Raft member may take to show in the view.
 const REQUEST_DELAY: Duration = Duration::from_secs(1);
 /// How long a complete group waits to be invited by an existing cluster.
-const INVITATION_WAIT: Duration = Duration::from_millis(2500);
+const INVITATION_PERIOD: Duration = Duration::from_millis(2500);
 /// The fewest nodes that form a cluster. A smaller one would lose its quorum when one node fails.
 const NODES_MIN: usize = 3;
 
@@ -72,7 +72,7 @@ impl SeedJoiner {
             complete_for = if matches!(step, Step::Assign(_)) { complete_for + POLL_EVERY } else { Duration::ZERO };
             let pause = match step {
                 Step::Done => return,
-                Step::Assign(_) if complete_for <= INVITATION_WAIT => POLL_EVERY,
+                Step::Assign(_) if complete_for <= INVITATION_PERIOD => POLL_EVERY,
                 Step::Assign(change) => self.request(Order::Change(change)),
                 Step::Request(order) => self.request(order),
                 Step::Wait(reason) => {

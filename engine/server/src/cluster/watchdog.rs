@@ -14,7 +14,7 @@ use reactor::{Pulse, Pulses};
 /// host.
 const BUSY_FACTOR: u32 = 30;
 /// A thread that has been quiet for less than this may just be idle.
-const IDLE_MAX: Duration = Duration::from_millis(300);
+const IDLE_PERIOD: Duration = Duration::from_millis(300);
 
 /// What the watchdog last saw of a pulse.
 #[derive(Clone, Copy, Default)]
@@ -45,7 +45,7 @@ impl Watchdog {
     pub fn check(&mut self, period: Duration, timeout: Duration) -> Option<Stall> {
         let (now, pulses) =
             (self.environment.now(), [&self.pulses.aof, &self.pulses.feed].into_iter().chain(&self.pulses.cores));
-        let is_quiet = |(pulse, seen): &(&Pulse, &Seen)| pulse.count() == seen.count && seen.stuck_for >= IDLE_MAX;
+        let is_quiet = |(pulse, seen): &(&Pulse, &Seen)| pulse.count() == seen.count && seen.stuck_for >= IDLE_PERIOD;
         // The other threads may be waiting for the busy one.
         let is_busy = pulses.clone().zip(&self.seen).skip(1).filter(is_quiet).any(|(pulse, _)| self.is_runnable(pulse));
         let elapsed = (now - std::mem::replace(&mut self.checked_at, now)).min(period * 2);
@@ -59,7 +59,8 @@ impl Watchdog {
         let stuck = self.seen.iter().rposition(|seen| seen.stuck_for >= timeout);
         match (std::mem::replace(&mut self.is_stalled, stuck.is_some()), stuck) {
             (false, Some(at)) => {
-                let what = ["the append-only file", "the propagation thread", "a core"][at.min(2)];
+                let what = ["the disk of the append-only file or the snapshots", "the propagation thread", "a core"]
+                    [at.min(2)];
                 tracing::error!("{what} is stuck; if this node is a primary, a replica will take over");
             }
             (true, None) => tracing::info!("this node is no longer stuck"),

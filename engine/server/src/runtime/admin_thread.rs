@@ -1,5 +1,5 @@
 //! The admin thread. It samples the process's stats in /proc for the cores, prefaults memory ahead of their growth,
-//! samples the status, runs the advisor, serves HTTP, and logs events.
+//! samples the status, runs the advisor, answers HTTP requests, and logs events.
 //!
 //! A core never opens a file. It reads the atomics in `HostStats` with each sweep, so sharing their cache lines costs
 //! nothing on the data path. While all cores are quiet, this thread samples only once per second.
@@ -19,9 +19,8 @@ use cache::{Prefault, ScriptCache};
 use environment::{Environment, monotonic_ns};
 use rustix::param::page_size;
 use settings::LiveSettings;
-use tls::SharedConfig;
 use tokio::runtime::Runtime;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 use tokio::time;
 use uring::proc_files::read_again;
@@ -29,8 +28,9 @@ use uring::proc_files::read_again;
 use crate::admin::advice::AdvisorTask;
 use crate::admin::cores::Cores;
 use crate::admin::event_log::EventLog;
-use crate::admin::http::{self, Endpoints};
+use crate::admin::http::{self, Endpoints, Passed};
 use crate::admin::process::Process;
+use crate::admin::service::Service;
 use crate::admin::status::Sampler;
 use crate::handshakes::HandshakeCounts;
 use crate::runtime::numa::{CoreMemory, PageSurvey};
@@ -124,8 +124,7 @@ pub struct AdminThread {
     sampler: Sampler,
     advisor: AdvisorTask,
     endpoints: Rc<Endpoints>,
-    listener: Option<TcpListener>,
-    tls: Option<SharedConfig>,
+    requests: Option<mpsc::Receiver<Passed>>,
     handed_over: Receiver<Prefault>,
 }
 
@@ -156,11 +155,20 @@ impl AdminThread {
             ..
         } = common.clone();
         let scheme = if live.settings().tls_metrics { "https" } else { "http" };
+        let service = Service {
+            heartbeats: cores.heartbeats.clone(),
+            pulses: Arc::clone(&common.pulses),
+            stopping,
+            saves: saves.clone(),
+            primary_role: primary_role.clone(),
+            clustering: clustering.clone(),
+            live: live.clone(),
+        };
         let process = Process {
+            service: service.clone(),
             dashboard: listener.as_ref().and_then(|listener| Some((listener.local_addr().ok()?, scheme))),
             clock,
             live: live.clone(),
-            stopping,
             saves,
             primary_role,
             replica_role,
@@ -174,17 +182,8 @@ impl AdminThread {
         let advisor =
             AdvisorTask { queue, published, samples: Rc::clone(&samples), process: process.clone(), core_count };
         let endpoints = Rc::new(Endpoints::new(cores, samples, process));
-        let tls = live.settings().tls_metrics.then(|| live.tls().clone());
-        Ok(AdminThread {
-            runtime,
-            stop: Arc::clone(&common.stop),
-            sampler,
-            advisor,
-            endpoints,
-            listener,
-            tls,
-            handed_over,
-        })
+        let requests = listener.map(|listener| http::start(listener, service)).transpose()?;
+        Ok(AdminThread { runtime, stop: Arc::clone(&common.stop), sampler, advisor, endpoints, requests, handed_over })
     }
 
     /// Runs until `has_ended` returns true. `signals` receives a byte after each signal.
@@ -195,12 +194,12 @@ impl AdminThread {
         has_ended: impl Fn() -> bool,
     ) {
         yield_to_core();
-        let AdminThread { runtime, stop, sampler, advisor, endpoints, listener, tls, handed_over } = self;
+        let AdminThread { runtime, stop, sampler, advisor, endpoints, requests, handed_over } = self;
         let (tasks, rounds) = (LocalSet::new(), Rc::new(Notify::new()));
         tasks.spawn_local(sampler.run());
         tasks.spawn_local(advisor.run(Rc::clone(&rounds)));
-        if let Some(listener) = listener {
-            tasks.spawn_local(http::serve(listener, tls, endpoints));
+        if let Some(requests) = requests {
+            tasks.spawn_local(endpoints.run(requests));
         }
         tasks.spawn_local(announce_signals(signals));
         tasks.block_on(&runtime, watch(stats, &stop, &handed_over, &rounds, &mut event_log, has_ended));

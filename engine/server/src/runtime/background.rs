@@ -374,7 +374,6 @@ fn open_consensus(
         clock,
         saves,
         pulses,
-        tail: common.tail.clone(),
         drained,
     };
     let options = TcpOptions { backlog: consensus::LISTEN_BACKLOG, keepalive: None, flag: "--cluster-port" };

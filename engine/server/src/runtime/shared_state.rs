@@ -9,7 +9,7 @@ use cache::{
     Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
     ScriptCache,
 };
-use durability::replication::{SharedTail, TimedCluster};
+use durability::replication::TimedCluster;
 use durability::ssd::Storage;
 use environment::{Environment, random_name};
 use reactor::{HostClock, Loads, LoanTable, Pulse, Pulses, WakingSender};
@@ -75,8 +75,6 @@ pub struct SharedState {
     pub clustering: Option<Clustering>,
     /// The signs of life of the threads.
     pub pulses: Arc<Pulses>,
-    /// What a replica has kept for its primary's successor.
-    pub tail: SharedTail,
     /// The read-through origins.
     pub origins: Option<Arc<Origins>>,
     /// The last status sample.
@@ -100,8 +98,8 @@ impl SharedState {
 
     /// This node's cluster with the cores' clock, if it has one.
     pub fn timed_cluster(&self) -> Option<TimedCluster> {
-        let (clock, pulses, tail) = (self.clock.clone(), Arc::clone(&self.pulses), self.tail.clone());
-        self.clustering.clone().map(|clustering| TimedCluster { clustering, clock, pulses, tail })
+        let (clock, pulses) = (self.clock.clone(), Arc::clone(&self.pulses));
+        self.clustering.clone().map(|clustering| TimedCluster { clustering, clock, pulses })
     }
 
     /// Creates the shared state for cores on `cpus`.
@@ -147,7 +145,6 @@ impl SharedState {
             primary_role,
             clustering: None,
             pulses: Arc::new(Pulses { cores: cpus.iter().map(|_| Pulse::default()).collect(), ..Pulses::default() }),
-            tail: SharedTail::default(),
             origins: None,
             status: PublishedStatus::default(),
             advice: Default::default(),

@@ -69,6 +69,21 @@ fn a_server_that_takes_long_to_stop_is_live_but_not_healthy() {
 }
 
 #[test]
+fn a_server_that_cannot_save_is_live_but_not_ready_and_recovers_by_itself() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    std::fs::create_dir(&data).unwrap();
+    let (server, port) = start_with(&["--dir", testkit::path_text(&data), "--save", "3600 1"]);
+    std::fs::rename(&data, directory.path().join("moved")).unwrap();
+    testkit::run(&mut server.client(), "BGSAVE");
+    testkit::wait_until("it is not ready", || get(port, "/readyz").ends_with("the last snapshot has failed\n"));
+    assert!(["/livez", "/healthz"].iter().all(|path| get(port, path).starts_with("HTTP/1.1 200")));
+    testkit::wait_until("PING fails", || testkit::run(&mut server.client(), "PING").contains("MISCONF"));
+    std::fs::rename(directory.path().join("moved"), &data).unwrap();
+    testkit::wait_until("it is ready", || get(port, "/readyz").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
 fn the_http_endpoint_returns_the_right_status_codes() {
     let (_server, port) = start();
     // A successful scrape shows that the cores are running.

@@ -52,7 +52,19 @@ fn current(status: &Status) -> Option<&Cluster> {
     status.cluster.as_ref().filter(|cluster| cluster.has_lease)
 }
 
+pub(super) fn raft_stopped(status: &Status) -> Option<Problem> {
+    let outage = status.server.outage.as_ref().filter(|outage| outage.cause.starts_with("raft-"))?;
+    let remedy = match outage.cause == "raft-log" {
+        true => "Fix the disk of `dir`. The node returns to its cluster by itself.",
+        false => "Remove that cause, and restart the node.",
+    };
+    found(Critical, format!("This node takes no part in its cluster: {}", outage.text), remedy)
+}
+
 pub(super) fn no_majority(status: &Status) -> Option<Problem> {
+    if raft_stopped(status).is_some() {
+        return None;
+    }
     let cluster =
         status.cluster.as_ref().filter(|cluster| !cluster.has_lease && cluster.slots_unassigned < SLOT_COUNT)?;
     if cluster.leader.is_some() && (cluster.awaited.is_some() || status.server.loading_percent.is_some()) {

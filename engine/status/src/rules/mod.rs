@@ -41,6 +41,7 @@ const fn rule(id: &'static str, scope: Scope, after_s: u64, check: fn(&Status) -
 pub(crate) const RULES: &[Rule] = &[
     rule("stalled", Scope::Server, 0, server::stalled),
     rule("busy-script", Scope::Server, 0, server::busy_script),
+    rule("raft-stopped", Scope::Node, 0, cluster::raft_stopped),
     rule("awaiting-replica", Scope::Node, 3, cluster::awaiting_replica),
     rule("no-majority", Scope::Cluster, 3, cluster::no_majority),
     rule("slots-unserved", Scope::Cluster, 0, cluster::slots_unserved),

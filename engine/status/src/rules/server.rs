@@ -63,7 +63,7 @@ pub(super) fn aof_failing(status: &Status) -> Option<Problem> {
 
 pub(super) fn snapshot_failing(status: &Status) -> Option<Problem> {
     let error = status.persistence.snapshot_error.as_ref()?;
-    let remedy = "Fix the disk or the permissions of `dir`, then run `BGSAVE`.";
+    let remedy = "Fix the disk or the permissions of `dir`, then run `BGSAVE` or wait for the next attempt.";
     found(Critical, format!("The last snapshot failed: {error}"), remedy)
 }
 

@@ -88,6 +88,10 @@ const CASES: &[Case] = &[
     (|it| cluster(it).has_lease = false, "no-majority", "critical"),
     (|it| (cluster(it).leader, cluster(it).awaited) = (Some("a".into()), Some("x".into())), "awaiting-replica",
         "waits for the replica x"),
+    (|it| {
+        it.server.outage = Some(crate::Outage { cause: "raft-log".into(), text: "cannot write nodes.log".into() });
+        cluster(it).has_lease = false;
+    }, "raft-stopped", "no part in its cluster: cannot write nodes.log"),
     (|it| cluster(it).set_aside = Some("before-failover-9".into()), "data-set-aside", "before-failover-9"),
     (|it| (cluster(it).has_lease, cluster(it).slots_unassigned) = (false, 16_384), "slots-unserved", "not been formed"),
     (|it| (cluster(it).nodes[1].state, cluster(it).slots_down) = ("down".into(), 5461), "slots-unserved",

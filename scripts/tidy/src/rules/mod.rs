@@ -1,5 +1,6 @@
 //! The rules. A new one is one function with its tests, and one line in `RULES`.
 
+mod deadlines;
 mod directories;
 mod file_cycles;
 mod header;
@@ -30,6 +31,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("import cycles are small", file_cycles::sizes),
     ("dist optimizes everything", profiles::dist_overrides),
     ("connections use net/client", sockets::tcp_streams),
+    ("deadlines between nodes follow the node timeout", deadlines::bare_durations),
     ("unsafe stays in its place", unsafety::places),
     ("crate roots bound unsafe", unsafety::roots),
     ("unsafe is justified", safety::comments),

@@ -10,6 +10,7 @@ use super::spill::Spill;
 
 /// The capacity of a block.
 const BLOCK_BYTES: usize = 64 * 1024;
+const BLOCKS_PER_SHRINK: usize = 64;
 /// The first and the last block may be mostly unused.
 const SLACK_BYTES: usize = 2 * BLOCK_BYTES;
 /// The disk's free space is checked once per this many bytes of the stream.
@@ -52,6 +53,21 @@ impl Backlog {
         self.spill.iter_mut().for_each(|spill| spill.shift(by));
         self.blocks.iter_mut().for_each(|block| block.start += by);
         self.end += by;
+    }
+
+    /// Adds the bytes that precede the offset `end`, if the backlog starts there and is all in memory.
+    pub fn prepend(&mut self, end: u64, mut bytes: Vec<u8>) {
+        if self.start() != end || self.spill.is_some() {
+            return;
+        }
+        while !bytes.is_empty() {
+            let block = bytes.split_off(bytes.len().saturating_sub(BLOCK_BYTES));
+            self.blocks.push_front(Block { start: self.memory_start() - block.len() as u64, bytes: block });
+            // The whole backlog must not be in memory twice.
+            if self.blocks.len().is_multiple_of(BLOCKS_PER_SHRINK) {
+                bytes.shrink_to_fit();
+            }
+        }
     }
 
     /// The offset of the first retained byte.

@@ -87,7 +87,7 @@ impl Propagator {
             self.disconnect(|replica| dropped.iter().find(|it| it.0 == replica.number).map(|it| it.1.clone()));
         }
         self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(self.flow.backlog_bytes)));
-        let tail_bytes = self.prover.as_ref().map_or(0, |prover| prover.cluster.tail.held_bytes());
+        let tail_bytes = self.primary_role.upstream().map_or(0, |link| link.tail().held_bytes());
         let held_bytes = self.stream.backlog.held_bytes()
             + tail_bytes
             + self.aof.pending_bytes()

@@ -303,7 +303,9 @@ impl Propagator {
         let has_aof = self.aof.is_on() || self.aof.wants_rewrite() || self.live.settings().appendonly;
         let has_stream = !self.replicas.is_empty() || !self.stream.id.is_empty() || self.primary_role.is_journaling();
         let is_busy = self.primary_role.is_failing_over() || self.saves.is_pending();
-        !(has_aof || has_stream || is_busy || self.prover.is_some() || (self.has_ended)())
+        // The memory of a replica's backlog has to be counted.
+        let is_replica = self.primary_role.upstream().is_some_and(|link| link.target().primary.is_some());
+        !(has_aof || has_stream || is_replica || is_busy || self.prover.is_some() || (self.has_ended)())
     }
 
     /// How long to wait while writes are arriving.
@@ -444,8 +446,11 @@ impl Propagator {
     /// known. Then answers the PSYNCs that were held while waiting for it.
     fn set_previous_stream(&mut self, previous: Option<StreamPosition>) {
         self.stream.pending_until_us = None;
+        let end = previous.as_ref().map(|(_, end)| *end);
+        let kept = self.primary_role.upstream().map(|link| link.tail().take_retired(end)).unwrap_or_default();
         if let Some(previous) = previous {
             self.stream.backlog.shift(previous.1);
+            self.stream.backlog.prepend(previous.1, kept.into());
             self.stream.written += if self.stream.written > 0 { previous.1 } else { 0 };
             self.waiters.map_offsets(|offset| offset + previous.1);
             self.stream.previous = Some(previous);

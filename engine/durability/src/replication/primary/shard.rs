@@ -3,7 +3,7 @@
 //!
 //! Invariant: a term has one stream. When that ends, the next term begins.
 
-use cache::{Clustering, Commands, ReplicaRole};
+use cache::{Clustering, Commands};
 
 use super::Propagator;
 use super::stream::ReplicationStream;
@@ -63,12 +63,11 @@ impl Propagator {
 
     /// On a halted replica, starts a stream that continues the one of its primary.
     pub(super) fn start_donation(&mut self) {
-        let Some((prover, Mark { position, .. })) = self.prover.as_ref().zip(self.replica_mark()) else { return };
-        let previous =
-            self.primary_role.upstream().map(ReplicaRole::stats).and_then(|link| link.applied).map(|it| it.0);
+        let Some((link, Mark { position, .. })) = self.primary_role.upstream().zip(self.replica_mark()) else { return };
+        let previous = link.stats().applied.map(|it| it.0);
         let mut stream = ReplicationStream::start();
         match &previous {
-            Some((_, offset)) => prover.cluster.tail.read_until(*offset, |bytes| {
+            Some((_, offset)) => link.tail().read_until(*offset, |bytes| {
                 stream.backlog.shift(offset - bytes.len() as u64);
                 stream.backlog.push(bytes);
             }),
@@ -78,12 +77,20 @@ impl Propagator {
         self.stream = ReplicationStream { id: position.stream_id(&stream.id), previous, ..stream };
     }
 
+    fn is_refusing_for_snapshot(&self) -> bool {
+        // The settings are locked only after a failure.
+        let settings = self.saves.has_failed().then(|| self.live.settings());
+        settings.is_some_and(|it| self.saves.refuses_writes(it.stop_writes_on_bgsave_error, &it.save))
+    }
+
     /// Shows that this thread runs, and follows the replicas' addresses. Disconnects the nodes that have left the
     /// cluster: they can never be promoted, so WAIT must not count them.
     pub(super) fn follow_cluster(&mut self) {
         let Some(cluster) = self.prover.as_ref().map(|prover| &prover.cluster) else { return };
         cluster.pulses.feed.beat();
-        if self.aof.is_working(self.now.mono_us, self.queue.barrier.waits_for_fsync() || self.is_aof_full()) {
+        if self.aof.is_working(self.now.mono_us, self.queue.barrier.waits_for_fsync() || self.is_aof_full())
+            && !self.is_refusing_for_snapshot()
+        {
             cluster.pulses.aof.beat();
         }
         let revision = cluster.clustering.revision();

@@ -22,6 +22,7 @@ use client::{RawCommand, Reader, Stream, request};
 use environment::Environment;
 use reactor::{Clock, CoreMessage, HostClock};
 use rustix::event::{PollFd, PollFlags};
+use settings::LiveSettings;
 
 use super::progress::{Outbox, Progress};
 use super::shard::ShardLink;
@@ -42,6 +43,9 @@ const BATCH_PAUSE: Duration = Duration::from_micros(500);
 const HELD_POLL: Duration = Duration::from_micros(200);
 /// The longest that one chunk waits for the SSD. The writes of clients wait behind it.
 const SSD_WAIT_MAX: Duration = Duration::from_millis(50);
+/// It is longer by this for each MiB that was applied since the previous wait, up to `UNPACED_BYTES_MAX`.
+const SSD_WAIT_PER_MIB: Duration = Duration::from_millis(20);
+const UNPACED_BYTES_MAX: usize = 32 << 20;
 /// Bytes of commands that are sent to the core at once, and of replies that are read at once.
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -61,7 +65,9 @@ impl ReplicaLink {
             environment: self.live.environment(),
             asker,
             primary: link,
-            shard: self.shard.as_mut(),
+            shard: self.shard.as_ref(),
+            tail_settings: self.is_primary_pinion.then_some(&self.live),
+            tail_bytes: (None, 0),
             core: Some(Stream::from(ours)),
             is_closed: false,
             replies: vec![0; CHUNK_BYTES],
@@ -73,6 +79,7 @@ impl ReplicaLink {
             revision,
             replication_id: &self.position.id,
             has_ended: &*self.has_ended,
+            unpaced_bytes: 0,
         };
         // After a full sync the primary may hold the stream back until the first acknowledgement.
         applier.acknowledge(0);
@@ -150,7 +157,11 @@ struct Applier<'a> {
     progress: Progress,
     /// `None` outside a cluster.
     asker: Option<Asker>,
-    shard: Option<&'a mut ShardLink>,
+    shard: Option<&'a ShardLink>,
+    /// `None` if no backlog is kept. Other replicas would take the commands of a Redis primary for those of Pinion.
+    tail_settings: Option<&'a LiveSettings>,
+    /// A revision of the settings, and the size of the backlog under them.
+    tail_bytes: (Option<u64>, usize),
     /// When the last acknowledgement was sent, in monotonic nanoseconds, and the fsynced offset in it.
     acked_ns: u64,
     acked_fsynced: u64,
@@ -159,12 +170,17 @@ struct Applier<'a> {
     revision: u64,
     replication_id: &'a str,
     has_ended: &'a dyn Fn() -> bool,
+    /// The bytes that were applied since the last wait for the SSD.
+    unpaced_bytes: usize,
 }
 
 impl Read for Applier<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.receive(out)?;
-        self.shard.iter_mut().for_each(|shard| shard.note_received(&out[..count]));
+        if let Some(live) = self.tail_settings.filter(|live| self.tail_bytes.0 != Some(live.revision())) {
+            self.tail_bytes = (Some(live.revision()), live.settings().backlog_bytes() as usize);
+        }
+        self.replica_role.tail().push(&out[..count], self.tail_bytes.1);
         Ok(count)
     }
 }
@@ -189,7 +205,8 @@ impl Applier<'_> {
     /// Writes the whole outbox to the cores.
     fn send(&mut self, outbox: &mut Outbox) -> io::Result<()> {
         if outbox.has_ssd_items() {
-            self.wait_for_ssd()?;
+            self.wait_for_ssd(SSD_WAIT_MAX + SSD_WAIT_PER_MIB * (self.unpaced_bytes >> 20) as u32)?;
+            self.unpaced_bytes = 0;
         }
         if let Some((asker, epoch)) = self.asker.as_ref().zip(outbox.take_primary_epoch()) {
             asker.proof().note_primary_epoch(epoch);
@@ -197,6 +214,7 @@ impl Applier<'_> {
         outbox.mark_in_flight(&mut self.progress);
         self.publish();
         let mut bytes = outbox.bytes();
+        self.unpaced_bytes = (self.unpaced_bytes + bytes.len()).min(UNPACED_BYTES_MAX);
         while !bytes.is_empty() {
             match self.core.as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write(bytes) {
                 Ok(count) => bytes = &bytes[count..],
@@ -208,19 +226,18 @@ impl Applier<'_> {
         if outbox.take_last_ssd_item() {
             self.replica_role.set_lacks_ssd_items(false);
             self.replica_role.update_stats(self.revision, |stats| stats.is_receiving_ssd_items = false);
-            self.shard.iter_mut().for_each(|shard| shard.set_receiving_ssd_items(false));
         }
         Ok(())
     }
 
     /// Leaves the stream unread while the SSD is behind, which makes the primary send its SSD items more slowly. During
     /// their transfer it also waits for this server's own replicas.
-    fn wait_for_ssd(&mut self) -> io::Result<()> {
+    fn wait_for_ssd(&mut self, wait_max: Duration) -> io::Result<()> {
         let (started_ns, replica_role, primary_role) =
             (self.environment.now_ns(), self.replica_role, self.primary_role);
         let is_relay_behind = || primary_role.is_stream_behind() && replica_role.stats().is_receiving_ssd_items;
         while (replica_role.is_ssd_behind() || is_relay_behind())
-            && Duration::from_nanos(self.environment.now_ns() - started_ns) < SSD_WAIT_MAX
+            && Duration::from_nanos(self.environment.now_ns() - started_ns) < wait_max
         {
             self.wait(Interest::RepliesOnly, HELD_POLL)?;
         }

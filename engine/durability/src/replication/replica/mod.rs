@@ -125,7 +125,7 @@ impl ReplicaLink {
         inboxes: Vec<WakingSender>,
         has_ended: Box<dyn Fn() -> bool + Send>,
     ) -> ReplicaLink {
-        let shard = cluster.clone().map(|cluster| ShardLink::new(cluster, live.clone()));
+        let shard = cluster.clone().map(ShardLink::new);
         let (clustering, clock) = cluster.map(|it| (it.clustering, it.clock)).unzip();
         replica_role.enable();
         primary_role.set_upstream(replica_role.clone());
@@ -166,7 +166,6 @@ impl ReplicaLink {
             } else {
                 // A primary has, by definition, every item that counts.
                 self.replica_role.set_lacks_ssd_items(false);
-                self.shard.iter().for_each(|shard| shard.cluster.tail.reset(0));
             }
             let (must_halt, is_loading) = (self.replica_role.must_halt(), self.is_loading_files());
             let delay = match target.primary.clone() {
@@ -186,6 +185,9 @@ impl ReplicaLink {
                 (self.replica_role.must_halt(), self.is_loading_files()) != (must_halt, is_loading)
             });
             let next = self.replica_role.target();
+            if next.promotions != target.promotions {
+                self.replica_role.tail().retire(self.position.offset);
+            }
             self.position.retire_if_promoted(&target, &next, &self.primary_role);
             if next.primary.is_some() && self.position.id.is_empty() {
                 self.position = self.own_final_position();
@@ -318,7 +320,10 @@ impl ReplicaLink {
         self.link_count += 1;
         if let Some(shard) = &mut self.shard {
             shard.note_synced(&self.position.id, self.position.offset, is_full_sync);
-            shard.set_receiving_ssd_items(is_receiving_ssd_items);
+        }
+        match is_full_sync {
+            true => self.replica_role.tail().reset(self.position.offset),
+            false => self.replica_role.tail().resume(self.position.offset),
         }
         let (position, now_ms) = (self.position.clone(), self.clock.now().unix_ms);
         self.replica_role.update_stats(revision, |stats| {

@@ -2,7 +2,6 @@
 //! a full sync replaces writes that its primary lacks.
 
 use cluster::{Cause, Position};
-use settings::LiveSettings;
 
 use super::socket::PrimaryConnection;
 use super::{LinkError, ReplicaLink, handshake};
@@ -13,7 +12,6 @@ use crate::replication::proof::TimedCluster;
 /// The state of the link in a cluster.
 pub(super) struct ShardLink {
     pub cluster: TimedCluster,
-    live: LiveSettings,
     /// The primary's history; empty for a donor, and for a primary of an older version.
     history: Vec<Position>,
     /// The term of the stream, and the offset at which a donor's writes end.
@@ -23,26 +21,12 @@ pub(super) struct ShardLink {
     synced_epoch: u64,
     /// The epoch for which the data has last been set aside or given up.
     kept_epoch: Option<u64>,
-    /// A revision of the settings, and how much of the stream to keep under them.
-    tail_bytes: (Option<u64>, usize),
-    is_receiving_ssd_items: bool,
 }
 
 impl ShardLink {
-    pub fn new(cluster: TimedCluster, live: LiveSettings) -> ShardLink {
+    pub fn new(cluster: TimedCluster) -> ShardLink {
         let synced_epoch = cluster.clustering.cluster_state().view.epoch();
-        let (history, term, offset_max, kept_epoch, tail_bytes, is_receiving_ssd_items) = Default::default();
-        ShardLink {
-            cluster,
-            live,
-            history,
-            term,
-            offset_max,
-            synced_epoch,
-            kept_epoch,
-            tail_bytes,
-            is_receiving_ssd_items,
-        }
+        ShardLink { cluster, history: Vec::new(), term: 0, offset_max: 0, synced_epoch, kept_epoch: None }
     }
 
     /// Exchanges node IDs. An empty node may have taken over the primary's address, and would wipe the data.
@@ -64,27 +48,12 @@ impl ShardLink {
     /// Records that the stream `id` starts at `offset`.
     pub fn note_synced(&mut self, id: &str, offset: u64, is_full_sync: bool) {
         self.synced_epoch = self.cluster.clustering.cluster_state().view.epoch();
-        match is_full_sync {
-            true => self.cluster.tail.reset(offset),
-            false => self.cluster.tail.resume(offset),
-        }
         let mut copy = self.cluster.clustering.copy();
-        copy.follow(id, if is_full_sync { offset.min(self.offset_max) } else { 0 }, &self.history);
-        self.term = if copy.is_writer { 0 } else { copy.position.term };
-    }
-
-    pub fn set_receiving_ssd_items(&mut self, is_receiving: bool) {
-        (self.is_receiving_ssd_items, self.tail_bytes.0) = (is_receiving, None);
-    }
-
-    pub fn note_received(&mut self, bytes: &[u8]) {
-        let revision = Some(self.live.revision());
-        if self.tail_bytes.0 != revision {
-            let settings = self.live.settings();
-            let may_donate = settings.is_failover_disabled() || self.is_receiving_ssd_items;
-            self.tail_bytes = (revision, if may_donate { settings.backlog_bytes() as usize } else { 0 });
-        }
-        self.cluster.tail.push(bytes, self.tail_bytes.1);
+        let term = match is_full_sync {
+            true => copy.follow(id, offset.min(self.offset_max), &self.history),
+            false => copy.resume(id, &self.history),
+        };
+        self.term = if copy.is_writer { 0 } else { term };
     }
 
     pub fn note_applied(&self, offset: u64) {

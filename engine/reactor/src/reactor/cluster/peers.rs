@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   Closed --a request needs it--> Connecting --PeerConnected--> Open --error, timeout--> shut down
-//!     ^------- failed: no retry for RETRY_AFTER_US ---'                                       |
+//!     ^------- failed: no retry for RETRY_DELAY_US ---'                                       |
 //!     '----------------------------- nothing in flight: close(2) ----------------------------'
 //! ```
 //!
@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use cache::{Cache, RemoteReply};
-use cluster::NodeId;
+use cluster::{Deadline, NodeId};
 use protocol::Version;
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
 
@@ -37,12 +37,12 @@ const LINKS_MAX: usize = 6144;
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// A larger send buffer is freed instead of reused.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
-/// How long a node may take to reply. This is the default of Redis's `cluster-node-timeout`.
-const REPLY_TIMEOUT_US: u64 = 15_000_000;
+/// How long a node may take to reply. The least is the default of Redis's `cluster-node-timeout`.
+const REPLY_TIMEOUT: Deadline = Deadline::new(15_000, 150);
 /// How long a node that the cluster considers down may take to reply.
-const DOWN_REPLY_TIMEOUT_US: u64 = 200_000;
+const DOWN_REPLY_TIMEOUT: Deadline = Deadline::new(200, 20);
 /// After a failed connect, requests for that node fail immediately for this long.
-const RETRY_AFTER_US: u64 = 500_000;
+const RETRY_DELAY_US: u64 = 500_000;
 
 /// Why a link has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -334,7 +334,7 @@ impl Peers {
         let link = self.link(token).expect("a connecting link keeps its token");
         let (socket, session) = result.map_err(|error| {
             tracing::warn!("node {} cannot be reached: {error}", link.address);
-            link.state = State::Closed { retry_at_us: now_us + RETRY_AFTER_US };
+            link.state = State::Closed { retry_at_us: now_us + RETRY_DELAY_US };
             LinkError::Unreachable
         })?;
         let mut transport = Transport::new(socket, token);
@@ -372,8 +372,9 @@ impl Peers {
                 return Some((link.token, LinkError::NodeRemoved));
             };
             // An idle link to a node that is down is closed too: its connection may not survive the outage.
-            let (is_watched, timeout_us) =
-                if node.is_down { (true, DOWN_REPLY_TIMEOUT_US) } else { (!link.pending.is_empty(), REPLY_TIMEOUT_US) };
+            let (is_watched, timeout) =
+                if node.is_down { (true, DOWN_REPLY_TIMEOUT) } else { (!link.pending.is_empty(), REPLY_TIMEOUT) };
+            let timeout_us = timeout.of(cache.cluster.clustering()?.cluster_state().view.lease()).as_micros() as u64;
             let is_late = is_watched && now_us.saturating_sub(link.active_us) > timeout_us;
             is_late.then_some((link.token, LinkError::TimedOut))
         });

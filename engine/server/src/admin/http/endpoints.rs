@@ -13,14 +13,14 @@ use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::{assets, keys};
 use crate::admin::cores::Cores;
 use crate::admin::metrics;
-use crate::admin::probes::Probes;
 use crate::admin::process::Process;
+use crate::admin::service::{Probe, Service};
 use crate::admin::status::Samples;
 
 /// How long the metrics page and the lists of keys are reused.
@@ -38,10 +38,12 @@ const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src '
 /// The status of an error response, and its line of text.
 pub(super) type Refusal = (StatusCode, String);
 
+/// A request for the admin thread, with its peer and the way back.
+pub type Passed = (Parts, SocketAddr, oneshot::Sender<Response<Full<Bytes>>>);
+
 /// The state behind the routes.
 pub struct Endpoints {
     cores: Rc<Cores>,
-    probes: Probes,
     pub(super) process: Process,
     pub(super) samples: Rc<RefCell<Samples>>,
     metrics: Recent<Bytes>,
@@ -51,35 +53,21 @@ pub struct Endpoints {
 impl Endpoints {
     /// Creates the endpoints of a server whose cores are about to start.
     pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Endpoints {
-        let Process { stopping, saves, clustering, .. } = process.clone();
-        let probes = Probes { cores: Rc::clone(&cores), stopping, saves, clustering, tls: process.live.tls().clone() };
         let (metrics, keys) = (Recent(Mutex::default()), Recent(Mutex::default()));
-        Endpoints { cores, probes, process, samples, metrics, keys }
+        Endpoints { cores, process, samples, metrics, keys }
     }
 
-    /// Answers a request from `peer`.
-    pub(super) async fn answer(&self, request: &Parts, peer: SocketAddr) -> Response<Full<Bytes>> {
-        let (status, kind, body) = match self.route(request, peer).await {
-            Ok((kind, body)) => (StatusCode::OK, kind, body),
-            Err((status, why)) => (status, PLAIN_TEXT, why.into()),
-        };
-        let mut response = Response::new(Full::new(body));
-        *response.status_mut() = status;
-        let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
-        set(header::CONTENT_TYPE, kind);
-        set(header::CACHE_CONTROL, "no-store");
-        set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
-        if kind.starts_with("text/html") {
-            set(header::CONTENT_SECURITY_POLICY, CONTENT_POLICY);
+    /// Answers the requests that the HTTP thread passes on.
+    pub async fn run(self: Rc<Self>, mut requests: mpsc::Receiver<Passed>) {
+        while let Some((request, peer, mut reply)) = requests.recv().await {
+            let endpoints = Rc::clone(&self);
+            tokio::task::spawn_local(async move {
+                tokio::select! {
+                    outcome = endpoints.route(&request, peer) => drop(reply.send(respond(&request, outcome))),
+                    () = reply.closed() => {}
+                }
+            });
         }
-        // The page always sends its credentials, and a challenge would make the browser open a dialog over it.
-        if status == StatusCode::UNAUTHORIZED && !request.headers.contains_key(header::AUTHORIZATION) {
-            set(header::WWW_AUTHENTICATE, "Basic realm=\"Pinion\", charset=\"UTF-8\"");
-        }
-        if status == StatusCode::METHOD_NOT_ALLOWED {
-            set(header::ALLOW, "GET, HEAD");
-        }
-        response
     }
 
     /// The content type and the body.
@@ -87,13 +75,8 @@ impl Endpoints {
         if request.method != Method::GET && request.method != Method::HEAD {
             return Err((StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n".to_owned()));
         }
-        let probe =
-            |outcome: Result<String, String>| outcome.map(|line| (PLAIN_TEXT, line.into())).map_err(unavailable);
         match request.uri.path() {
             "/metrics" => Ok((EXPOSITION, self.metrics.get(METRICS_FRESH, self.render_metrics()).await?)),
-            "/livez" => probe(self.probes.liveness()),
-            "/healthz" => probe(self.probes.health()),
-            "/readyz" => probe(self.probes.readiness()),
             "/api/status" => {
                 let sample = self.samples.borrow().last.clone().ok_or_else(|| unavailable("starting\n".to_owned()))?;
                 Ok((JSON, Bytes::copy_from_slice(sample.json.as_bytes())))
@@ -130,6 +113,42 @@ impl Endpoints {
         let samples = self.samples.borrow();
         Ok(metrics::render(&report, samples.last.as_deref(), &self.process).into())
     }
+}
+
+/// The response to a probe; `None` for any other request.
+pub(super) fn answer_probe(service: &Service, request: &Parts) -> Option<Response<Full<Bytes>>> {
+    let probe = match request.uri.path() {
+        _ if request.method != Method::GET && request.method != Method::HEAD => return None,
+        "/livez" => Probe::Live,
+        "/healthz" => Probe::Healthy,
+        "/readyz" => Probe::Ready,
+        _ => return None,
+    };
+    Some(respond(request, service.answer(probe).map(|line| (PLAIN_TEXT, line.into())).map_err(unavailable)))
+}
+
+fn respond(request: &Parts, outcome: Result<(&'static str, Bytes), Refusal>) -> Response<Full<Bytes>> {
+    let (status, kind, body) = match outcome {
+        Ok((kind, body)) => (StatusCode::OK, kind, body),
+        Err((status, why)) => (status, PLAIN_TEXT, why.into()),
+    };
+    let mut response = Response::new(Full::new(body));
+    *response.status_mut() = status;
+    let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
+    set(header::CONTENT_TYPE, kind);
+    set(header::CACHE_CONTROL, "no-store");
+    set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
+    if kind.starts_with("text/html") {
+        set(header::CONTENT_SECURITY_POLICY, CONTENT_POLICY);
+    }
+    // The page always sends its credentials, and a challenge would make the browser open a dialog over it.
+    if status == StatusCode::UNAUTHORIZED && !request.headers.contains_key(header::AUTHORIZATION) {
+        set(header::WWW_AUTHENTICATE, "Basic realm=\"Pinion\", charset=\"UTF-8\"");
+    }
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        set(header::ALLOW, "GET, HEAD");
+    }
+    response
 }
 
 /// The outcome of the last request to the cores, and its time.

@@ -1,4 +1,5 @@
-//! The HTTP server for the dashboard, /metrics and the health probes. It runs on the admin thread.
+//! The HTTP server for the dashboard, /metrics and the health probes. It has a thread of normal priority, which answers
+//! the probes itself, so that they succeed on a host without spare CPU. The admin thread answers all other requests.
 //!
 //! Invariants
 //! - At most `HTTP_CONNECTIONS_MAX` connections are open. A new one displaces the oldest, so idle connections cannot
@@ -11,7 +12,6 @@ mod endpoints;
 mod keys;
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -24,15 +24,17 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use settings::{HTTP_CONNECTIONS_MAX, Setting, Settings};
-use tls::{Service, SharedConfig};
+use tls::SharedConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{self, JoinHandle};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{self, JoinHandle, LocalSet};
 use tokio::time::{self, Instant};
 use tokio_rustls::TlsAcceptor;
 
-pub use self::endpoints::Endpoints;
+pub use self::endpoints::{Endpoints, Passed};
 pub use self::keys::KEYS_MAX;
+use crate::admin::service::Service;
 
 const CONNECTION_MAX: Duration = Duration::from_secs(60);
 /// From this age on a response ends its connection, so that `CONNECTION_MAX` does not cut a later one short.
@@ -45,8 +47,34 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 const NEEDS_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Length: 28\r\n\r\nthis port requires https://\n";
 
-/// Serves the endpoints until the thread ends, over HTTPS if `tls` is given.
-pub async fn serve(listener: std::net::TcpListener, tls: Option<SharedConfig>, endpoints: Rc<Endpoints>) {
+/// Who answers the requests.
+struct Routes {
+    service: Service,
+    admin: mpsc::Sender<Passed>,
+}
+
+/// Starts the HTTP thread, which ends when the returned queue for `Endpoints::run` is dropped.
+///
+/// # Errors
+/// The process has reached a limit.
+pub fn start(listener: std::net::TcpListener, service: Service) -> Result<mpsc::Receiver<Passed>, String> {
+    let (runtime, (admin, requests)) = (environment::event_loop()?, mpsc::channel(HTTP_CONNECTIONS_MAX as usize));
+    let (environment, tls) =
+        (service.live.environment(), service.live.settings().tls_metrics.then(|| service.live.tls().clone()));
+    environment.spawn("pinion-http", move || {
+        let routes = Rc::new(Routes { service, admin: admin.clone() });
+        LocalSet::new().block_on(&runtime, async {
+            tokio::select! {
+                () = serve(listener, tls, routes) => {}
+                () = admin.closed() => {}
+            }
+        });
+    })?;
+    Ok(requests)
+}
+
+/// Accepts connections, for HTTPS if `tls` is given.
+async fn serve(listener: std::net::TcpListener, tls: Option<SharedConfig>, routes: Rc<Routes>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!("no metrics: {error}"),
@@ -62,7 +90,7 @@ pub async fn serve(listener: std::net::TcpListener, tls: Option<SharedConfig>, e
             connections.pop_front().into_iter().for_each(|oldest| oldest.abort());
         }
         // Timeouts, disconnects and malformed requests are not worth logging.
-        let served = serve_socket(stream, peer, tls.clone(), Rc::clone(&endpoints));
+        let served = serve_socket(stream, peer, tls.clone(), Rc::clone(&routes));
         connections.push_back(task::spawn_local(time::timeout(CONNECTION_MAX, served)));
         // Let the new connection be read, and a displaced one be closed, before the next is accepted.
         task::yield_now().await;
@@ -73,9 +101,9 @@ async fn serve_socket(
     stream: TcpStream,
     peer: SocketAddr,
     tls: Option<SharedConfig>,
-    endpoints: Rc<Endpoints>,
+    routes: Rc<Routes>,
 ) -> io::Result<()> {
-    let Some(tls) = tls else { return serve_connection(stream, peer, endpoints).await };
+    let Some(tls) = tls else { return serve_connection(stream, peer, routes).await };
     let config = tls.current().ok_or(io::ErrorKind::NotFound)?;
     let mut request = [0; 1024];
     time::timeout(HEADER_MAX, stream.peek(&mut request)).await??;
@@ -84,24 +112,32 @@ async fn serve_socket(
         stream.writable().await?;
         return stream.try_write(NEEDS_TLS).map(drop);
     }
-    let handshake = TlsAcceptor::from(config.for_incoming(Service::Http)).accept(stream);
-    serve_connection(time::timeout(HEADER_MAX, handshake).await??, peer, endpoints).await
+    let handshake = TlsAcceptor::from(config.for_incoming(tls::Service::Http)).accept(stream);
+    serve_connection(time::timeout(HEADER_MAX, handshake).await??, peer, routes).await
 }
 
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     peer: SocketAddr,
-    endpoints: Rc<Endpoints>,
+    routes: Rc<Routes>,
 ) -> io::Result<()> {
     let opened = Instant::now();
     let service = service_fn(move |request: Request<Incoming>| {
-        let endpoints = Rc::clone(&endpoints);
+        let routes = Rc::clone(&routes);
         async move {
-            let mut response = endpoints.answer(&request.into_parts().0, peer).await;
+            let (request, (reply, answer)) = (request.into_parts().0, oneshot::channel());
+            let mut response = match endpoints::answer_probe(&routes.service, &request) {
+                Some(response) => response,
+                None => {
+                    // Without the admin thread there is no answer either.
+                    let _ = routes.admin.send((request, peer, reply)).await;
+                    answer.await?
+                }
+            };
             if opened.elapsed() > KEEP_ALIVE_MAX {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, oneshot::error::RecvError>(response)
         }
     });
     let connection = http1::Builder::new()

@@ -46,6 +46,7 @@ pub(super) fn describe(clustering: &Clustering, wanted_replicas: u16, now: Now) 
         myself: state.own.to_string(),
         leader: leader.map(|id| id.to_string()),
         voters: voters as u64,
+        node_timeout_ms: state.view.parameters.lease_ms,
         has_lease: clustering.leased_until_us() > now.mono_us,
         awaited: awaited.map(|id| id.to_string()),
         set_aside: set_aside

@@ -203,7 +203,9 @@ impl Sampler {
         status.time_ms = now.unix_ms;
         status.server.loading_percent = load.map(|load| load.loaded_bytes * 100 / load.bytes.max(1));
         let stall = |(core, silence): (usize, Duration)| Stall { core: core as u64, for_s: silence.as_secs_f64() };
-        status.server.stalled = self.cores.stalled().map(stall);
+        status.server.stalled = self.cores.heartbeats.stalled().map(stall);
+        let outage = self.process.service.outage();
+        status.server.outage = outage.map(|it| status::Outage { cause: it.cause.to_owned(), text: it.text });
         status.replication = self.links.replication(&self.process, now);
         status.origins = self.process.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
         status.persistence = self.persistence();

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use cluster::Deadline;
 use durability::migration::slots_command;
 
 use super::Migrator;
 use super::handover::SourceNode;
 
 /// A source repeats its proposal until the cluster decides, so this long with a Raft leader is ample.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+const ABANDONED_AFTER: Deadline = Deadline::new(60_000, 1000);
 
 /// Tracks one interrupted import at a time.
 #[derive(Default)]
@@ -23,7 +24,7 @@ impl AbandonedImports {
         let session = migrator.clustering.interrupted_import().filter(|_| migrator.clustering.stats().is_ready);
         self.waiting.take_if(|(waiting, _)| Some(*waiting) != session);
         let (session, now) = (session?, migrator.now());
-        (now - self.waiting.get_or_insert((session, now)).1 >= ABANDONED_AFTER).then_some(session)
+        (now - self.waiting.get_or_insert((session, now)).1 >= migrator.within(ABANDONED_AFTER)).then_some(session)
     }
 
     /// Cancels an overdue import. A failure is retried at the next call.

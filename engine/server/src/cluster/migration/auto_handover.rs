@@ -56,6 +56,6 @@ impl HealthWatch {
 
 fn request_failover(migrator: &Migrator, replica: &Node) -> Result<(), Error> {
     let mut connection = migrator.connect_to(replica)?;
-    connection.stream().set_timeout(Some(dial::TIMEOUT))?;
+    connection.stream().set_timeout(Some(migrator.within(dial::TIMEOUT)))?;
     connection.call(["CLUSTER", "FAILOVER"]).map(drop)
 }

@@ -1,14 +1,16 @@
 //! A planned failover in a cluster: a replica takes all slots of this primary, which becomes its replica.
 //!
-//! Invariant: the change is proposed only after the successor has acknowledged the end of the stream, with all clients
-//! paused.
+//! Invariants
+//! - The change is proposed only after the successor has acknowledged the end of the stream, with all clients paused.
+//! - It is not proposed later than `FAILOVER_EXPIRY` after its request, when the operator may have been told that it
+//!   has failed.
 
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use cache::ClusterState;
 use client::Error;
-use cluster::{Cause, Change, Loss, Node, SLOT_COUNT, Status, View};
+use cluster::{Cause, Change, Deadline, FAILOVER_EXPIRY, Loss, Node, SLOT_COUNT, Status, View};
 use consensus::Order;
 use durability::migration::slots_command;
 use environment::FOREVER;
@@ -18,9 +20,9 @@ use super::Migrator;
 use super::handover::{Handover, SourceNode};
 
 /// How long a replica may take to catch up before clients are paused.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Deadline = Deadline::new(3000, 100);
 /// How long a stopping node keeps redirecting clients after a failover.
-const LINGER: Duration = Duration::from_millis(200);
+const LINGER_PERIOD: Duration = Duration::from_millis(200);
 /// Failover attempts before a node stops.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -57,8 +59,8 @@ impl Migrator {
         // If all replicas qualify, the first attempt takes whichever catches up first.
         let takes_any = attempt == 0 && candidates.len() == replica_count;
         let successor = candidates.swap_remove(attempt % candidates.len());
-        self.fail_over((!takes_any).then_some((successor.host, successor.port)));
-        self.sleep(LINGER);
+        self.fail_over((!takes_any).then_some((successor.host, successor.port)), self.now());
+        self.sleep(LINGER_PERIOD);
         true
     }
 
@@ -70,20 +72,20 @@ impl Migrator {
     }
 
     /// Promotes the replica at `target`, or the first replica that catches up.
-    pub(super) fn fail_over(&mut self, target: Option<Address>) {
+    pub(super) fn fail_over(&mut self, target: Option<Address>, requested_at: Duration) {
         // Stop the PINGs in the replication stream. If the successor missed one, this node would be ahead of it and
         // could not resync partially as its replica.
         self.primary_role.set_failing_over(true);
-        match self.try_fail_over(target) {
+        match self.try_fail_over(target, requested_at + self.within(FAILOVER_EXPIRY)) {
             Ok(node) => tracing::info!("failed over to replica {}:{}, with all data in memory", node.host(), node.port),
             Err(error) => tracing::warn!("failover failed: {error}"),
         }
         self.primary_role.set_failing_over(false);
     }
 
-    fn try_fail_over(&mut self, target: Option<Address>) -> Result<Node, Error> {
+    fn try_fail_over(&mut self, target: Option<Address>, expires_at: Duration) -> Result<Node, Error> {
         let (settings, state) = (self.live.settings().clone(), self.clustering.cluster_state());
-        let address = self.await_successor(target, CATCH_UP_TIMEOUT)?;
+        let address = self.await_successor(target, self.within(CATCH_UP_TIMEOUT))?;
         let Some(successor) = find_replica(&state, &address.0, address.1) else {
             return Err(Error::Unexpected("the replica is not a member of the cluster".to_owned()));
         };
@@ -91,6 +93,9 @@ impl Migrator {
         let paused_at = self.now();
         let result = local.call(slots_command(&["HOLD-SLOTS"], &(0..SLOT_COUNT).collect::<Vec<_>>())).and_then(|_| {
             self.await_successor(Some(address), settings.lease())?;
+            if self.now() > expires_at {
+                return Err(Error::Unexpected("the request has expired; repeat it".to_owned()));
+            }
             let at_ms = self.live.environment().unix_ms();
             let loss = Loss { cause: Cause::Planned, at_ms, whole_until_ms: at_ms };
             let change = Change::Failover { primary: state.own, replica: successor.id, is_down: false, loss };

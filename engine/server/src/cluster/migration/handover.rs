@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cache::Clustering;
 use client::{Connection, Error};
-use cluster::{Change, Node, View};
+use cluster::{Change, Deadline, Node, View};
 use consensus::Applied;
 use durability::migration::{SlotCopier, slots_command, unsigned};
 
@@ -23,11 +23,11 @@ const VIEW_POLL_MIN: Duration = Duration::from_micros(200);
 const VIEW_POLL_MAX: Duration = Duration::from_millis(10);
 /// The longest that clients stay paused while the target stores and applies the new view. Until it has, the target
 /// would redirect them back here, so resuming them only turns the wait into errors.
-const TARGET_VIEW_TIMEOUT: Duration = Duration::from_secs(10);
+const TARGET_VIEW_TIMEOUT: Deadline = Deadline::new(10_000, 200);
 /// Clients resume earlier if the target does not answer for this long, since a replica may be about to replace it.
-const TARGET_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+const TARGET_REPLY_TIMEOUT: Deadline = Deadline::new(1000, 50);
 /// The time that the target may need to import a value that is sent in one piece.
-const IMPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const IMPORT_TIMEOUT: Deadline = Deadline::new(3000, 100);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// What a handover needs from the node that it runs on.
@@ -61,6 +61,11 @@ pub trait SourceNode {
 
     /// Waits.
     fn sleep(&self, time: Duration);
+
+    /// The length of a deadline in this cluster.
+    fn within(&self, deadline: Deadline) -> Duration {
+        deadline.of(self.clustering().cluster_state().view.lease())
+    }
 }
 
 /// One attempt to migrate some slots.
@@ -95,7 +100,7 @@ impl<E: SourceNode> Handover<'_, E> {
         let replica_count = state.view.replicas_of(batch.target.id).filter(|replica| !replica.is_down).count() as u64;
         let mut local = self.local.take().map_or_else(|| source.connect_local(), Ok)?;
         let mut target = source.connect_to(batch.target)?;
-        source.set_timeout(target.stream(), batch.timeout * 2 + IMPORT_TIMEOUT)?;
+        source.set_timeout(target.stream(), batch.timeout * 2 + source.within(IMPORT_TIMEOUT))?;
         let mut copier = SlotCopier::new(&mut local, &mut target, batch.slots, replica_count, source.clustering())?;
         let mut paused_at = None;
         let prepared = if batch.has_functions { copier.copy_functions() } else { Ok(()) };
@@ -149,10 +154,10 @@ impl<E: SourceNode> Handover<'_, E> {
         // time, the target waits for the Raft leader's confirmation instead.
         let began = source.now();
         let pause = || source.sleep(((source.now() - began) / 10).clamp(VIEW_POLL_MIN, VIEW_POLL_MAX));
-        let _ = source.set_timeout(target.stream(), TARGET_REPLY_TIMEOUT);
+        let _ = source.set_timeout(target.stream(), source.within(TARGET_REPLY_TIMEOUT));
         let lacks_view = || source.clustering().cluster_state().view.epoch() < epoch;
         while lags(target) && (lacks_view() || is_in_effect(&source.clustering().cluster_state().view)) {
-            if source.now() >= began + TARGET_VIEW_TIMEOUT {
+            if source.now() >= began + source.within(TARGET_VIEW_TIMEOUT) {
                 tracing::warn!("clients may be redirected in a loop until the slots' new owner has stored the change");
                 break;
             }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cache::{Clustering, PrimaryRole};
 use client::{Connection, Error, Stream};
-use cluster::{Change, MigrationState, MigrationStatus, Node, Status};
+use cluster::{Change, Deadline, MigrationState, MigrationStatus, Node, Status};
 use consensus::{Applied, Order};
 use durability::replication::check_node_id;
 use environment::random;
@@ -36,7 +36,7 @@ use crate::cluster::dial;
 use crate::cluster::peers::{MigrationTask, propose_and_wait};
 
 /// How long a node may take for one reply.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Deadline = Deadline::new(30_000, 300);
 /// The delay before a retry, and between two looks at the health reports.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Attempts to migrate one batch.
@@ -123,7 +123,10 @@ impl Migrator {
         match task {
             Some(MigrationTask::Claim(_)) => unreachable!("`Claims::collect` has taken it"),
             Some(MigrationTask::Move(next)) => queue.add(next),
-            Some(MigrationTask::Failover(successor)) => self.fail_over(successor),
+            Some(MigrationTask::Failover(successor, requested_at)) => {
+                self.clustering.stats().requested_failovers -= 1;
+                self.fail_over(successor, requested_at);
+            }
             Some(MigrationTask::Cancel) => {
                 self.clustering.stats().must_cancel_migrations = false;
                 queue.cancel();
@@ -217,16 +220,16 @@ impl SourceNode for Migrator {
         let (ours, cores_end) = UnixStream::pair()?;
         self.first_core.send(CoreMessage::MigrationLink(cores_end));
         let mut local = Connection::new(self.live.environment().adopt(ours));
-        local.stream().set_timeout(Some(dial::TIMEOUT))?;
+        local.stream().set_timeout(Some(self.within(dial::TIMEOUT)))?;
         local.call(["PINION", "PEER"])?;
-        local.stream().set_timeout(Some(REPLY_TIMEOUT))?;
+        local.stream().set_timeout(Some(self.within(REPLY_TIMEOUT)))?;
         Ok(local)
     }
 
     fn connect_to(&self, node: &Node) -> Result<Connection, Error> {
         let dialer = dial::Dialer { live: self.live.clone(), clustering: Some(self.clustering.clone()) };
         let mut connection = dial::connect(node.host(), node.port, &dialer)?;
-        connection.stream().set_timeout(Some(REPLY_TIMEOUT))?;
+        connection.stream().set_timeout(Some(self.within(REPLY_TIMEOUT)))?;
         check_node_id(&mut connection, node.id).map(|()| connection)
     }
 

@@ -9,7 +9,9 @@
 
 use std::time::Duration;
 
-use cluster::{Change, Departure, MigrationState, NodeId, Vote, extra_shard, next_departure, rebalancing_moves};
+use cluster::{
+    Change, Deadline, Departure, MigrationState, NodeId, Vote, extra_shard, next_departure, rebalancing_moves,
+};
 
 use super::handover::SourceNode;
 use super::queue::Queue;
@@ -17,14 +19,14 @@ use super::{Migrator, RETRY_DELAY};
 use crate::cluster::peers::propose_and_wait;
 
 /// How long the nodes and their roles must have been unchanged before slots are rebalanced.
-const CALM_MIN: Duration = Duration::from_secs(3);
+const CALM_PERIOD: Duration = Duration::from_secs(3);
 /// The pause between two plans, and after a migration that has failed or was cancelled.
 const PLAN_EVERY: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(30);
 /// How long a leaving node waits to learn which others are leaving too.
-const ANNOUNCE_FOR: Duration = Duration::from_secs(1);
+const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(1);
 /// How long a leaving node waits for a new lease, after which it assumes that the cluster has lost its majority.
-const LEASE_WAIT_MAX: Duration = Duration::from_secs(10);
+const LEASE_WAIT_MAX: Deadline = Deadline::new(10_000, 150);
 
 /// The timers of `cluster-auto-rebalance`, on the clock of [`SourceNode::now`].
 #[derive(Default)]
@@ -53,7 +55,7 @@ impl Rebalancer {
             self.short_since = None;
         }
         if roles != self.roles {
-            (self.roles, self.next_plan_at) = (roles, now + CALM_MIN);
+            (self.roles, self.next_plan_at) = (roles, now + CALM_PERIOD);
         }
         if now < self.next_plan_at {
             return;
@@ -86,14 +88,14 @@ impl Migrator {
     pub(super) fn leave_cluster(&mut self, queue: &mut Queue, timeout: Duration) -> bool {
         self.clustering.stats().must_cancel_migrations = false;
         queue.publish(&mut self.clustering.stats());
-        self.sleep(ANNOUNCE_FOR);
+        self.sleep(ANNOUNCEMENT_PERIOD);
         let (began, mut lease, mut attempt) = (self.now(), (0, self.now()), 0);
         let obstacle = loop {
-            let (state, elapsed) = (self.clustering.cluster_state(), self.now() - began + ANNOUNCE_FOR);
+            let (state, elapsed) = (self.clustering.cluster_state(), self.now() - began + ANNOUNCEMENT_PERIOD);
             if lease.0 != self.clustering.leased_until_us() {
                 lease = (self.clustering.leased_until_us(), self.now());
             }
-            if lease.0 == 0 || self.now() - lease.1 > LEASE_WAIT_MAX.max(self.live.settings().lease()) {
+            if lease.0 == 0 || self.now() - lease.1 > self.within(LEASE_WAIT_MAX) {
                 break "it has no contact with a majority";
             }
             if self.has_ended() {
@@ -145,7 +147,7 @@ impl Migrator {
         if ended == Some(MigrationState::Failed) && queue.first().is_none() {
             // Repairs wait while any migration runs, and the next attempt may depend on one.
             queue.publish(&mut self.clustering.stats());
-            self.sleep(CALM_MIN);
+            self.sleep(CALM_PERIOD);
         }
     }
 

@@ -1,5 +1,5 @@
-//! The end of the primary's stream, kept by a replica that may not be promoted or is still receiving SSD items. If that
-//! replica is ahead in a failover, the successor gets the missing writes from here, and needs no full sync.
+//! A replica's backlog: the end of its primary's stream. After a failover, the nodes that are behind this one get their
+//! missing writes from here, and need no full sync.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,6 +9,8 @@ struct Tail {
     bytes: VecDeque<u8>,
     /// The offset after the last byte.
     end: u64,
+    /// After a promotion: the offset at which the data ends, and the bytes before it.
+    retired: Option<(u64, VecDeque<u8>)>,
 }
 
 impl Tail {
@@ -25,7 +27,7 @@ pub struct SharedTail(Arc<Mutex<Tail>>);
 impl SharedTail {
     /// Starts again at `offset`.
     pub fn reset(&self, offset: u64) {
-        *self.lock() = Tail { bytes: VecDeque::new(), end: offset };
+        *self.lock() = Tail { end: offset, ..Tail::default() };
     }
 
     /// Continues at `offset` after a partial resync, and keeps what precedes it.
@@ -33,12 +35,25 @@ impl SharedTail {
         let mut tail = self.lock();
         let len = tail.len_until(offset);
         tail.bytes.truncate(len);
-        tail.end = offset;
+        (tail.end, tail.retired) = (offset, None);
+    }
+
+    /// Ends the stream at `offset`, at a promotion. `take_retired` gets what precedes it.
+    pub fn retire(&self, offset: u64) {
+        let mut tail = self.lock();
+        let (len, mut bytes) = (tail.len_until(offset), std::mem::take(&mut tail.bytes));
+        bytes.truncate(len);
+        *tail = Tail { retired: Some((offset, bytes)), ..Tail::default() };
+    }
+
+    /// Takes the retired bytes. They are empty unless they end at `offset`.
+    pub fn take_retired(&self, offset: Option<u64>) -> VecDeque<u8> {
+        self.lock().retired.take().filter(|(end, _)| Some(*end) == offset).map(|(_, bytes)| bytes).unwrap_or_default()
     }
 
     /// Adds the next bytes of the stream, and keeps the last `bytes_max`.
     pub fn push(&self, next: &[u8], bytes_max: usize) {
-        let Tail { bytes, end } = &mut *self.lock();
+        let Tail { bytes, end, .. } = &mut *self.lock();
         *end += next.len() as u64;
         let next = &next[next.len().saturating_sub(bytes_max)..];
         bytes.drain(..(bytes.len() + next.len()).saturating_sub(bytes_max));
@@ -56,7 +71,7 @@ impl SharedTail {
 
     /// The offset of the first byte that is kept.
     pub fn start(&self) -> u64 {
-        let Tail { bytes, end } = &*self.lock();
+        let Tail { bytes, end, .. } = &*self.lock();
         end - bytes.len() as u64
     }
 

@@ -1,0 +1,51 @@
+//! Outlasts a disk that is full or failing: Raft stops, and resumes from the file once that can be written again.
+//!
+//! Invariant: to the other nodes this looks like a restart. The node answers none of them meanwhile, and then knows
+//! only what it had synced.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::Member;
+use crate::error::Error;
+
+/// How often a failed disk is tried again.
+const RETRY_EVERY: Duration = Duration::from_millis(500);
+
+impl Member {
+    /// Runs the tasks that need the log. Returns an error that no retry would end.
+    pub(super) async fn run_with_disk(&self) -> Error {
+        loop {
+            let mut outcome = tokio::select! {
+                why = self.run_reporter() => Err(why),
+                ended = self.run_surveys() => ended,
+                ended = self.run_election_tuner() => ended,
+            };
+            let _lifecycle = self.0.lifecycle.lock().await;
+            while let Err(error) = outcome {
+                if let Err(fatal) = self.await_disk(error).await {
+                    return fatal;
+                }
+                outcome = self.resume().await;
+            }
+        }
+    }
+
+    /// Stops Raft, and waits until the file can be written. Returns `error` if it is not the disk's.
+    pub(super) async fn await_disk(&self, error: Error) -> Result<(), Error> {
+        if !error.is_of_disk() {
+            return Err(error);
+        }
+        self.0.has_stopped.store(true, Ordering::Relaxed);
+        self.0.host.note_fault(Some(&error));
+        self.stop_raft().await;
+        sleep(RETRY_EVERY).await;
+        while self.store().reopen(self.0.plan.path.clone()).await.is_err() {
+            sleep(RETRY_EVERY).await;
+        }
+        self.0.host.note_fault(None);
+        Ok(())
+    }
+}
