@@ -60,6 +60,9 @@ impl wire::raft_server::Raft for Service {
             response = raft.append_entries(request) => response.map_err(failed)?,
             true = is_accepted => AppendEntriesResponse::Success,
         };
+        if response == AppendEntriesResponse::Success {
+            self.0.note_leader_heard();
+        }
         let (result, last, vote) = match response {
             AppendEntriesResponse::Success => (append_reply::Result::Success, None, None),
             AppendEntriesResponse::PartialSuccess(last) => (append_reply::Result::Partial, last, None),

@@ -91,6 +91,9 @@ impl Member {
             // Thanks to pre-votes, the term rises only while a majority is reachable.
             let elections = metrics.current_term.saturating_sub(calm.1);
             let is_following = metrics.current_leader.is_some_and(|leader| leader != current.id);
+            // openraft ticks five times per heartbeat. A follower needs that only to start an election.
+            let is_led = is_following && lock(&self.0.heard_at).elapsed() < self.election_lease() / 2;
+            current.raft.runtime_config().tick(!is_led);
             let next = if elections >= 3 || elections >= 2 && self.stretch_for_disk() > stretch {
                 self.stretch_for_disk().max(stretch * 2).min(self.stretch_max())
             } else if stretch > 1 && is_following && measured_at.elapsed() >= MEASURE_EVERY {
@@ -105,6 +108,10 @@ impl Member {
                 (calm.1, measured_at) = (metrics.current_term, Instant::now());
             }
         }
+    }
+
+    pub(crate) fn note_leader_heard(&self) {
+        *lock(&self.0.heard_at) = Instant::now();
     }
 
     pub(super) fn note_granted(&self, timeout: Duration) {

@@ -72,6 +72,8 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 const DORMANT_WAIT: Duration = Duration::from_secs(60);
 /// The thread counts as idle after this long without activity, in microseconds.
 const IDLE_AFTER_US: u64 = 5_000;
+/// It does at once if the cores have sent nothing for this long, in microseconds.
+const QUIET_AFTER_US: u64 = 1_000_000;
 /// How often timeouts and limits are checked and stats are published, in microseconds.
 const MAINTENANCE_EVERY_US: u64 = 100_000;
 /// The most events that are handled before the replicas are served again.
@@ -217,6 +219,7 @@ impl Propagator {
         let (environment, mut last_busy_us, mut maintained_count) = (self.live.environment(), 0, 0);
         self.aof.environment = Some(environment);
         let _watcher = environment.watch(Arc::clone(&self.queue.waker).into());
+        let (mut event_count, mut last_event_us) = (0, 0);
         while !(self.has_ended)() {
             let (now, notification_count) = (self.clock.now(), environment.notification_count());
             if self.turn(now) {
@@ -225,7 +228,12 @@ impl Propagator {
             if self.last_maintenance_us == now.mono_us {
                 maintained_count = notification_count;
             }
-            let is_idle = now.mono_us - last_busy_us >= IDLE_AFTER_US && self.merge.held_bytes() == 0;
+            if std::mem::replace(&mut event_count, self.merge.arrival_count()) != event_count {
+                last_event_us = now.mono_us;
+            }
+            // A PING to the replicas does not mean that writes will follow.
+            let idle_after_us = if now.mono_us - last_event_us < QUIET_AFTER_US { IDLE_AFTER_US } else { 1 };
+            let is_idle = now.mono_us - last_busy_us >= idle_after_us && self.merge.held_bytes() == 0;
             self.queue.waker.prepare_wait(is_idle);
             let has_more = self.handle_events() > 0;
             self.flush_aof();
