@@ -64,8 +64,8 @@ pub(super) struct Episode<'e> {
     pub cluster: &'e Cluster,
     pub faults: &'e [Fault],
     pub before: Survey,
-    /// How many full syncs each node had begun by then.
-    pub full_syncs: Vec<usize>,
+    /// The length of each node's log by then.
+    pub log_lengths: Vec<usize>,
     pub history: History,
 }
 
@@ -118,7 +118,9 @@ impl Episode<'_> {
         let is_short = shard.iter().any(|node| self.cluster.has_short_backlog(*node));
         let [failover] = &self.failovers()[..] else { return None };
         (is_plain && !is_short && (self.faults.len() == 1 || failover.loss.cause == Cause::Silent)).then_some(())?;
-        let node = shard[1..].iter().find(|node| self.cluster.full_sync_count(**node) > self.full_syncs[**node])?;
+        let node = shard[1..]
+            .iter()
+            .find(|node| self.cluster.has_synced_elsewhere(**node, self.log_lengths[**node], shard[0]))?;
         Some(self.finding(Property::ResyncsPartially, shard[0], format!("node {node} took a full sync")))
     }
 

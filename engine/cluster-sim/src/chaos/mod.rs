@@ -23,7 +23,7 @@ use crate::kernel::{sleep, spawn};
 /// Runs one episode on a healthy cluster, and returns what went wrong.
 pub fn episode(cluster: &Rc<Cluster>, faults: &[Fault]) -> Vec<Finding> {
     let (before, clients, running) = (cluster.survey(), Clients::start(cluster), Rc::new(()));
-    let full_syncs = Vec::from_iter((0..cluster.members.len()).map(|node| cluster.full_sync_count(node)));
+    let log_lengths = Vec::from_iter((0..cluster.members.len()).map(|node| cluster.server(node).log().len()));
     sleep(cluster.settings.lease / 2);
     for &fault in faults {
         let (cluster, running) = (Rc::clone(cluster), Rc::clone(&running));
@@ -34,7 +34,7 @@ pub fn episode(cluster: &Rc<Cluster>, faults: &[Fault]) -> Vec<Finding> {
     }
     let recovered = cluster.recover();
     let history = clients.stop();
-    checks::Episode { cluster, faults, before, full_syncs, history }.check(recovered.and_then(|()| cluster.recover()))
+    checks::Episode { cluster, faults, before, log_lengths, history }.check(recovered.and_then(|()| cluster.recover()))
 }
 
 /// Runs random episodes on a random cluster.

@@ -98,6 +98,7 @@ impl Member {
         let clustering = shared.clustering.as_ref().expect("it is a cluster node");
         let (state, stats, link) = (clustering.cluster_state(), clustering.stats(), shared.replica_role.stats());
         let problems = [
+            (shared.saves.has_failed() && self.flags.borrow().iter().any(|it| it.starts_with("--save")), "cannot save"),
             (state.view.epoch() != epoch, "has another view"),
             (state.view.assigned_slots() < SLOT_COUNT.into(), "knows of unassigned slots"),
             (state.view.nodes().iter().any(|node| node.is_down), "knows of a node that is down"),
@@ -177,9 +178,11 @@ impl Cluster {
         self.members[node].flags.borrow().iter().any(|flag| flag.starts_with("--repl-backlog-size"))
     }
 
-    /// The full syncs that a node's current process has begun as a replica.
-    pub(super) fn full_sync_count(&self, node: usize) -> usize {
-        self.server(node).log().matches("full sync started").count()
+    /// True if a node's log, after its first `skipped_bytes`, has a full sync from another node than `primary`.
+    pub(super) fn has_synced_elsewhere(&self, node: usize, skipped_bytes: usize, primary: usize) -> bool {
+        let (log, address) = (self.server(node).log(), format!(":{}:", self.server(primary).port));
+        let mut lines = log.get(skipped_bytes..).unwrap_or_default().lines();
+        lines.any(|line| line.contains("full sync started") && !line.contains(&address))
     }
 
     /// Adds a flag for a node's next start.
