@@ -75,6 +75,8 @@ pub struct Transport {
     /// Bytes left in the send in flight, if there is one.
     sending: Option<usize>,
     sending_held_bytes: usize,
+    /// The length of the last send when it began.
+    began_bytes: usize,
     /// The send has not begun: see `hold_send`.
     is_held: bool,
     is_shut_down: bool,
@@ -91,6 +93,7 @@ impl Transport {
             receiving,
             sending: None,
             sending_held_bytes: 0,
+            began_bytes: 0,
             is_held: false,
             is_shut_down: false,
             encryption: None,
@@ -153,6 +156,11 @@ impl Transport {
         self.sending.unwrap_or(0)
     }
 
+    /// The part of the send in flight that has gone out. Its memory is free only at the end of the send.
+    pub fn retained_bytes(&self) -> usize {
+        self.sending.map_or(0, |unsent_bytes| self.began_bytes.saturating_sub(unsent_bytes))
+    }
+
     /// Bytes allocated for the send in flight. Large values count only if nothing else refers to them.
     pub fn held_bytes(&self) -> usize {
         self.sending_held_bytes + self.encryption.as_ref().map_or(0, |encryption| encryption.held_bytes())
@@ -167,10 +175,11 @@ impl Transport {
     #[inline(always)]
     pub fn send(&mut self, ring: &mut impl Ring, out: Outgoing) {
         debug_assert!(!self.is_sending());
+        self.began_bytes = out.len();
         if self.is_encrypted() {
             return self.send_encrypted(ring, out);
         }
-        self.sending = Some(out.len());
+        self.sending = Some(self.began_bytes);
         self.sending_held_bytes = if out.splices.is_empty() { out.bytes.capacity() } else { held_bytes_of(&out) };
         ring.push(self.token, Op::Send { socket: self.socket, out });
     }
@@ -178,6 +187,7 @@ impl Transport {
     /// Counts `out` as being sent, although it is sent only by `release_send`.
     pub fn hold_send(&mut self, out: &Outgoing) {
         (self.sending, self.sending_held_bytes, self.is_held) = (Some(out.len()), held_bytes_of(out), true);
+        self.began_bytes = 0;
     }
 
     /// True between `hold_send` and the start of that send.

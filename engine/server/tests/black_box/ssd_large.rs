@@ -267,6 +267,33 @@ fn a_client_that_does_not_read_its_value_keeps_no_other_read_waiting() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn half_read_values_count_whole_against_further_reads() {
+    let (directory, count, bytes) = (directory(), 24, 2 * BYTES);
+    let (server, mut client) = start(directory.path(), &["--l2-size", "2gb"]);
+    demote(&mut client, count, bytes);
+    let (mut streams, mut peak_bytes) = (Vec::from_iter((0..count).map(|_| server.connect())), 0);
+    std::thread::scope(|scope| {
+        for (key, stream) in streams.iter_mut().enumerate() {
+            scope.spawn(move || {
+                stream.write_all(format!("GET {key}\r\n").as_bytes()).unwrap();
+                for _ in 0..64 {
+                    stream.read_exact(&mut vec![0; bytes / 64]).unwrap();
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+            });
+        }
+        let ends_at = Instant::now() + Duration::from_secs(2);
+        wait_until("the first values are read", || {
+            let account = info_field(&mut client, "pinion_account_removed_values");
+            peak_bytes = peak_bytes.max(account.split(['=', ',']).nth(1).unwrap().parse().unwrap());
+            Instant::now() > ends_at
+        });
+    });
+    assert!((1..=MEMORY_BYTES / 8 * 5).contains(&peak_bytes), "{peak_bytes} bytes");
+}
+
+#[test]
 fn the_log_and_doctor_name_the_setting_that_drops_values() {
     let directory = directory();
     let (mut server, mut client) = start(directory.path(), &["--l2-max-value-size", "1mb"]);

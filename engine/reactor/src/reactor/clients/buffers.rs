@@ -99,7 +99,8 @@ impl BufferUsage {
         *if connection.holds_messages { &mut connection.message_bytes } else { &mut connection.unread_bytes } =
             queued_bytes;
         connection.charged_bytes = queued_bytes + incoming_bytes;
-        connection.referenced_bytes = unsent_bytes.saturating_sub(queued_bytes);
+        connection.referenced_bytes =
+            (unsent_bytes + connection.transport.retained_bytes()).saturating_sub(queued_bytes);
         if connection.grant == Grant::Waiting {
             connection.waiting_bytes = connection.charged_bytes - queued_bytes;
             self.waiting_bytes += connection.waiting_bytes;
