@@ -205,8 +205,9 @@ impl Checker {
     pub fn end_turn(&mut self, turn: Moment, rules: Rules) -> Result<(), String> {
         let notes = std::mem::take(&mut self.notes);
         self.checked += notes.len() as u64;
-        if self.layout.cores == 1 {
-            // Reset only with a single core: with several, a killed connection may be closed in a later turn.
+        if self.layout.cores == 1 && self.kills < u64::MAX {
+            // With several cores, a killed connection may be closed in a later turn. The CLIENT KILL of a client that is
+            // gone may also run later, behind a read from the SSD.
             self.kills = 0;
         }
         if self.is_in_order {

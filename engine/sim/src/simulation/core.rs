@@ -275,7 +275,9 @@ impl Simulation {
     /// Fails if a sleep timed out with messages pending, which means that a wake was missed.
     fn check_wakes(&mut self, number: usize, lost_before: u64, had_work: bool) -> Result<(), String> {
         let lost = self.cores[number].node().mesh.stats().lost_wakes > lost_before;
-        if lost && !had_work && !self.network.wakes.may_come(number) {
+        // The messages behind a loan wait for its end, at which the borrower takes care of them.
+        let is_lent = self.cores[number].node().cache.shards.is_lent();
+        if lost && !had_work && !is_lent && !self.network.wakes.may_come(number) {
             return Err(format!("core {number} was not woken: messages were pending until its sleep timed out"));
         }
         Ok(())
