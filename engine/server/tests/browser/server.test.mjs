@@ -1,6 +1,7 @@
 // The dashboard of a standalone server with ACL users. The tests share two pages, and build on each other.
 
 import assert from 'node:assert/strict';
+import { connect } from 'node:net';
 import { after, before, test } from 'node:test';
 import { DESKTOP, REMOTE_NAME, launch, logIn, open, openBoth, polls, sees } from './pages.mjs';
 import { Server, waitUntil } from './server.mjs';
@@ -47,8 +48,12 @@ test('key names with markup stay text in all three lists', async (t) => {
   const reads = KEYS.flatMap((key) => Array(20).fill(['GETRANGE', key, 0, 0]));
   let load = Promise.resolve();
   const timer = setInterval(() => (load = load.then(() => asAdmin(...reads))), 100);
+  // The connections of the load are too short to be in the list of clients at every poll.
+  const lasting = connect(server.port, '127.0.0.1');
+  lasting.write('AUTH app app\r\n');
   t.after(() => {
     clearInterval(timer);
+    lasting.destroy();
     return load;
   });
   await both(async (page) => {
