@@ -206,8 +206,8 @@ impl Checker {
         let notes = std::mem::take(&mut self.notes);
         self.checked += notes.len() as u64;
         if self.layout.cores == 1 && self.kills < u64::MAX {
-            // With several cores, a killed connection may be closed in a later turn. The CLIENT KILL of a client that is
-            // gone may also run later, behind a read from the SSD.
+            // With several cores, a killed connection may be closed in a later turn. The CLIENT KILL of a client that
+            // is gone may also run later, behind a read from the SSD.
             self.kills = 0;
         }
         if self.is_in_order {

@@ -76,7 +76,7 @@ fn a_push_just_after_a_blocked_client_has_closed_is_kept() {
         exchange(&mut pusher, b"PING\r\n", b"+PONG\r\n");
         let gone = block_clients(&server, |key| on(block, key));
         wait_until_blocked(&mut other, KEYS);
-        server.signal("-STOP");
+        server.freeze();
         gone.iter().for_each(|client| client.shutdown(Shutdown::Both).unwrap());
         let pushes: String = (0..KEYS).map(|key| on(push, key) + "\r\n").collect();
         pusher.write_all(format!("{pushes}PING\r\n").as_bytes()).unwrap();

@@ -131,7 +131,7 @@ fn info_reports_a_failover_until_the_replica_has_answered() {
     let mut client = primary.client();
     let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
     wait_for_info(&mut client, &["state=online"]);
-    replica.signal("-STOP");
+    replica.freeze();
     assert_eq!(run(&mut client, &format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 50", replica.port)), "ok");
     wait_for_info(&mut client, &["role:slave"]);
     let report = run(&mut client, "INFO replication");

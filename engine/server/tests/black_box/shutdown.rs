@@ -30,7 +30,7 @@ fn with_lagging_replica(dir: &Path, flags: &[&str]) -> (Server, Connection, Serv
     let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
     wait_for_info(&mut replica.client(), &["master_link_status:up"]);
     wait_for_info(&mut client, &["state=online"]);
-    replica.signal("-STOP");
+    replica.freeze();
     // More than the socket buffers hold.
     let value = "x".repeat(1 << 20);
     (0..16).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(&mut client).expect("the server answers"));

@@ -122,14 +122,15 @@ fn a_replica_gets_large_values_from_a_full_sync_and_from_the_stream() {
 #[ignore = "slow"]
 fn values_of_an_eighth_of_the_memory_survive_a_burst_and_are_saved_one_at_a_time() {
     let (directory, bytes, count) = (directory(), MEMORY_BYTES as usize / 8, 24);
-    let (server, mut client) = start(directory.path(), &["--l2-snapshots", "yes", "--l2-size", "2gb"]);
+    let (server, mut client) =
+        start(directory.path(), &["--l2-snapshots", "yes", "--l2-size", "2gb", "--l2-item-size", "16kb"]);
     std::thread::scope(|scope| {
         for (first, mut client) in (0..8).map(|first| (first, server.client())) {
             let (value, keys) = (value(first, bytes), (first..count).step_by(8));
             scope.spawn(move || keys.for_each(|key| client.set(key, &value).expect("SET")));
         }
     });
-    assert_eq!(query::<usize>(&mut client, "DBSIZE"), count);
+    assert_eq!(query::<usize>(&mut client, "DBSIZE"), count, "{}", run(&mut client, "INFO l2 keyspace"));
     assert_eq!(run(&mut client, "BGSAVE"), r#"simple-string("Background saving started")"#);
     wait_for_field(&mut client, "rdb_saves", "1");
     assert!(server.status_bytes("VmHWM:") < MEMORY_BYTES / 2 * 3, "{} bytes", server.status_bytes("VmHWM:"));
@@ -279,7 +280,8 @@ fn half_read_values_count_whole_against_further_reads() {
                 stream.write_all(format!("GET {key}\r\n").as_bytes()).unwrap();
                 for _ in 0..64 {
                     stream.read_exact(&mut vec![0; bytes / 64]).unwrap();
-                    std::thread::sleep(Duration::from_millis(10));
+                    let due = Instant::now() + Duration::from_millis(10);
+                    wait_until("the slow client reads on", || Instant::now() >= due);
                 }
             });
         }
