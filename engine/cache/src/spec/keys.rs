@@ -9,7 +9,7 @@ use crate::text::number;
 /// The flag in `Keys::access` that marks access as dependent on the arguments.
 const VARIABLE: &str = "variable_flags";
 
-/// The indexes of the keys in `args`, or `None` if the key count is invalid.
+/// The indexes of the keys in `args`, or `None` if the key count is invalid or the command has no keys.
 pub(crate) fn positions(keys: Keys, args: &[Arg<'_>]) -> Option<Vec<usize>> {
     indexes(keys, args).map(Iterator::collect)
 }
@@ -25,6 +25,8 @@ pub(crate) fn indexes(keys: Keys, args: &[Arg<'_>]) -> Option<impl Iterator<Item
         let mut words = options(args, 1, |word| if word.eq_ignore_ascii_case(b"group") { 2 } else { 0 });
         let at = words.find(|at| args[*at].bytes().eq_ignore_ascii_case(keys.keyword.as_bytes()))? + 1;
         return (at < args.len()).then(|| None.into_iter().chain((at..at + (args.len() - at) / 2).step_by(1)));
+    } else if keys.step == 0 {
+        return None;
     }
     let (mut first, step) = (keys.first as usize, keys.step as usize);
     let mut before = None;
@@ -131,4 +133,17 @@ fn access(access: &'static [&'static str], args: &[Arg<'_>]) -> &'static [&'stat
         return if names(3, "get") { ACCESS_MODIFY } else { ACCESS_OVERWRITE };
     }
     if names(2, "set") || names(2, "incrby") { ACCESS_MODIFY } else { ACCESS_READ }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_without_keys_has_no_key_positions() {
+        let args = [Arg::new(b"1"); 3];
+        for spec in Command::all().iter().map(|command| command.spec()).filter(|spec| spec.keys.is_empty()) {
+            assert_eq!(positions(spec.keys, &args), None, "{}", spec.name);
+        }
+    }
 }
