@@ -116,6 +116,13 @@ pub enum Change {
     },
 }
 
+impl Change {
+    /// A change without effect. Its commit shows that there is a majority, and returns the current epoch.
+    pub fn nothing() -> Change {
+        Change::Join { nodes: Vec::new(), epoch: 0 }
+    }
+}
+
 impl fmt::Display for Change {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

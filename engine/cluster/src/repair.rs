@@ -23,7 +23,7 @@ use crate::{Change, Healths, Node, NodeId, Status, View};
 /// restart, and an operator a series of commands.
 const MOVE_DELAY: Duration = Duration::from_secs(5);
 /// The wait before a dead node is forgotten, unless another has its address.
-const FORGET_DELAY: Duration = Duration::from_secs(15);
+const FORGET_DELAY: Deadline = Deadline::new(15_000, 400);
 /// A replica is in sync if it has heard from its primary this recently.
 const SYNCED_LAG_MAX: Deadline = Deadline::new(1000, 25);
 /// Nodes are not forgotten below this count, at which the cluster would be left with a single voter.
@@ -171,7 +171,7 @@ impl Layout<'_> {
             let is_surplus =
                 self.wanted > 0 && node.weight > 0 && primary.is_none_or(|it| it.slots.is_empty() || is_complete(it));
             let is_replaced = self.replacement_of(node).is_some();
-            is_replaced.then_some(Duration::ZERO).or(is_surplus.then_some(FORGET_DELAY))
+            is_replaced.then_some(Duration::ZERO).or(is_surplus.then_some(FORGET_DELAY.of(self.lease)))
         };
         let candidates = self.nodes.iter().filter(is_idle).filter_map(|node| Some((delay_of(node)?, node.id)));
         let (delay, node) = candidates.min().filter(|_| self.nodes.len() > NODES_MIN)?;

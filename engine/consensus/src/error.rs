@@ -15,6 +15,8 @@ pub enum Error {
     Write(PathBuf, String),
     #[error("another process is node {}, and {} is a copy; start this one with an empty dir", .0, .1.display())]
     Duplicate(NodeId, PathBuf),
+    #[error("it has been removed from its cluster, and asks to join again if it is restarted")]
+    Removed,
     /// A stored or received message is missing or invalid.
     #[error("{0}")]
     Malformed(&'static str),

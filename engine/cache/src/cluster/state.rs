@@ -132,6 +132,8 @@ pub struct ClusterStats {
     pub vote: Vote,
     /// This node is ready for clients: a primary with a lease, or a replica that is in sync.
     pub is_ready: bool,
+    /// A thread or the disk has made no progress for `cluster-stall-timeout`.
+    pub is_stuck: bool,
     /// Since this node started, the cluster has had its wanted layout and voters, with every live node heard from.
     pub has_settled: bool,
     /// This node is shutting down, and is handing over its slots and leadership.
@@ -203,7 +205,7 @@ struct Shared {
     revision: AtomicU64,
     /// The end of this node's lease, in monotonic microseconds.
     leased_until_us: AtomicU64,
-    /// Until when an election is known to be under way.
+    /// Until when an election is known to be in progress.
     electing_until_us: AtomicU64,
     /// No other node still serves slots under an epoch older than this.
     settled: AtomicU64,
@@ -351,7 +353,7 @@ impl Clustering {
         self.0.leased_until_us.fetch_max(until_us, Ordering::AcqRel);
     }
 
-    /// Records that an election is under way, and is likely to bring a new lease.
+    /// Records that an election is in progress, and is likely to bring a new lease.
     pub fn expect_lease(&self, until_us: u64) {
         self.0.electing_until_us.store(until_us, Ordering::Release);
     }

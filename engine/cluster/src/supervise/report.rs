@@ -42,7 +42,7 @@ pub struct Report {
 /// Why a node that reports does not work, and for how long it has not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
-    /// It cannot write its AOF or its Raft log. It can still send its data.
+    /// It cannot write its AOF or its Raft log, or hears the leader too late. It can still send its data.
     Disk(Duration),
     /// A core or the propagation thread is stuck.
     Thread(Duration),

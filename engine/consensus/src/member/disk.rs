@@ -39,6 +39,8 @@ impl Member {
             return Err(error);
         }
         self.0.has_stopped.store(true, Ordering::Relaxed);
+        // Its reports end here, so its replicas will halt before the lease expires.
+        self.revoke();
         self.0.host.note_fault(Some(&error));
         self.stop_raft().await;
         sleep(RETRY_EVERY).await;

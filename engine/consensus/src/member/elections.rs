@@ -1,9 +1,12 @@
 //! The timing of Raft's elections, and its adaptation to slow disks.
 //!
 //! A candidate and its voters each sync their vote, so an election cannot succeed unless its timeout exceeds two syncs.
-//! When elections keep failing, this node restarts its Raft instance with longer timeouts. It returns to the normal
-//! ones once its disk is fast. No safety rule depends on these timeouts.
+//! When elections keep failing, this node restarts its Raft instance with longer timeouts. It shortens them again
+//! once its disk is faster. No safety rule depends on these timeouts.
+//!
+//! A leader whose heartbeats arrive, but too slowly for leases, would never be replaced. It restarts as a follower.
 
+use std::cmp::Ordering;
 use std::time::{Duration, Instant};
 
 use cluster::Deadline;
@@ -22,7 +25,7 @@ const SNAPSHOT_EVERY: u64 = 1000;
 /// The longest that timeouts are stretched.
 const STRETCHED_TIMEOUT_MAX: Deadline = Deadline::new(5000, 100);
 /// How often a node with stretched timeouts measures its disk again.
-const MEASURE_EVERY: Duration = Duration::from_secs(30);
+const MEASURE_EVERY: Deadline = Deadline::new(1000, 100);
 
 impl Member {
     /// How long a voter refuses to vote for another node after it has heard from the leader. Voters start an election
@@ -80,7 +83,7 @@ impl Member {
     /// Adapts the timeouts. Returns only after a disk error.
     pub(super) async fn run_election_tuner(&self) -> Result<(), Error> {
         // The last member ID and term in which there was a leader, or the timeouts changed.
-        let (mut calm, mut measured_at) = ((0, 0), Instant::now());
+        let (mut calm, mut measured_at, mut late_since) = ((0, 0), Instant::now(), None);
         loop {
             self.next_round(self.timing().report_every()).await;
             let Some(current) = self.current() else { continue };
@@ -96,14 +99,24 @@ impl Member {
             current.raft.runtime_config().tick(!is_led);
             let next = if elections >= 3 || elections >= 2 && self.stretch_for_disk() > stretch {
                 self.stretch_for_disk().max(stretch * 2).min(self.stretch_max())
-            } else if stretch > 1 && is_following && measured_at.elapsed() >= MEASURE_EVERY {
+            } else if stretch > 1 && is_following && measured_at.elapsed() >= self.within(MEASURE_EVERY) {
+                // The leader may fail during the sync.
+                current.raft.runtime_config().tick(true);
                 self.store().sync().await.map_err(|error| self.disk_failure(&error))?;
                 measured_at = Instant::now();
-                if self.stretch_for_disk() == 1 { 1 } else { stretch }
+                Some(self.stretch_for_disk()).filter(|needed| needed * 2 <= stretch).unwrap_or(stretch)
             } else {
                 stretch
             };
-            if self.adopt_timing() || next != stretch {
+            let members = metrics.membership_config.membership();
+            let acked_at = current.acks.of_majority(members, current.id, metrics.current_term, Instant::now());
+            let is_late = metrics.state.is_leader() && acked_at.is_none_or(|at| at.elapsed() > self.election_lease());
+            late_since = is_late.then(|| late_since.unwrap_or_else(Instant::now));
+            let must_step_down = late_since.take_if(|since| since.elapsed() > self.timing().lease * stretch).is_some();
+            if must_step_down {
+                tracing::warn!("this node steps down as the Raft leader: no majority answers in time for leases");
+            }
+            if self.adopt_timing() || next != stretch || must_step_down {
                 self.restart_raft(current.id, next).await?;
                 (calm.1, measured_at) = (metrics.current_term, Instant::now());
             }
@@ -145,13 +158,12 @@ impl Member {
         let Some(current) = self.current().filter(|current| current.id == member) else { return Ok(()) };
         let (sync_ms, timeout_ms) =
             (self.store().sync_time().as_millis(), (self.election_timeout() * stretch).as_millis());
-        match stretch {
-            1 => tracing::info!("the election timeout is now {timeout_ms} ms"),
-            _ => tracing::warn!(
+        match stretch.cmp(&std::mem::replace(&mut lock(&self.0.stretch), stretch)) {
+            Ordering::Greater => tracing::warn!(
                 "elections time out, so they now get {timeout_ms} ms; a disk sync takes {sync_ms} ms here"
             ),
+            Ordering::Equal | Ordering::Less => tracing::info!("the election timeout is now {timeout_ms} ms"),
         }
-        *lock(&self.0.stretch) = stretch;
         // It stays the current instance until its successor runs, so that this node does not look like a new one.
         current.stop().await;
         self.store().sync().await.map_err(|error| self.disk_failure(&error))?;

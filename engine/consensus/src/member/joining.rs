@@ -164,6 +164,7 @@ impl Member {
         }
         self.stop_raft().await;
         *lock(&self.0.standing) = Standing::after_reset();
+        self.0.host.note_fault(None);
         self.store().begin(Some(self.new_log())).await.map_err(|error| self.disk_failure(&error))?;
         self.begin().await
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use cluster::Change;
+use cluster::{Cause, Change};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -61,6 +61,14 @@ impl Member {
 
     /// Proposes a change and returns whether it was applied or rejected. On `Err` the outcome is unknown.
     pub(super) async fn propose(&self, change: Change) -> Result<Applied, Error> {
+        if matches!(&change, Change::Failover { loss, .. } if loss.cause == Cause::Forced) {
+            // A leader without a majority would keep the change in its log, and commit it at some later time.
+            let _ = self.propose_until_timeout(Change::nothing()).await?;
+        }
+        self.propose_until_timeout(change).await
+    }
+
+    async fn propose_until_timeout(&self, change: Change) -> Result<Applied, Error> {
         let began = Instant::now();
         loop {
             match self.propose_once(&change).await {

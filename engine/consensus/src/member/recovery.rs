@@ -32,7 +32,8 @@ const RECOVERY_SURVEY_TIMEOUT: Deadline = Deadline::new(2000, 50);
 const SURVEYED_MAX: usize = 16;
 /// How long a new Raft instance ignores nodes that do not know it: their views may not have its admission yet.
 pub(super) const ADMISSION_TIMEOUT: Deadline = Deadline::new(2000, 100);
-/// A node that had a lease this recently, when it learns that it has been forgotten, was removed by an operator.
+/// A node that was up this recently, when it learns that it has been forgotten, was removed by an operator. The leader
+/// waits longer before it forgets a dead node.
 const REMOVED_WITHIN: Deadline = Deadline::new(10_000, 300);
 /// How long a node without a log waits for a majority before it suggests a recovery.
 const HINT_AFTER: Deadline = Deadline::new(10_000, 300);
@@ -44,6 +45,8 @@ const EPOCH_JUMP: u64 = 4096;
 pub(super) struct Standing {
     /// Since when this node has had no log, and has been trying to rejoin.
     rejoining_since: Option<Instant>,
+    /// The end of its last lease under a view in which it was not down, and the leader's node timeout then.
+    pub up_until: Option<(Duration, Duration)>,
     /// It was forgotten while it was running, and stays out until it restarts.
     is_removed: bool,
     /// The member ID of a log that contradicts the leader's.
@@ -214,11 +217,11 @@ impl Member {
         if reply.knows_node {
             return (!reply.members.contains(&current.id)).then_some("the cluster does not know this node's Raft log");
         }
-        let leased_until = *lock(&self.0.leased_until);
-        standing.is_removed = !leased_until.is_zero() && self.0.host.now() < leased_until + self.within(REMOVED_WITHIN);
+        standing.is_removed =
+            standing.up_until.is_some_and(|(until, timeout)| self.0.host.now() < until + REMOVED_WITHIN.of(timeout));
         if standing.is_removed {
             self.0.host.revoke();
-            tracing::warn!("this node has been removed from its cluster; it asks to join again if it is restarted");
+            self.0.host.note_fault(Some(&Error::Removed));
         }
         (!standing.is_removed).then_some("the cluster has forgotten this node")
     }
@@ -282,6 +285,7 @@ impl Member {
             .await
             .map_err(|error| self.disk_failure(&error))?;
         *lock(&self.0.standing) = Standing::default();
+        self.0.host.note_fault(None);
         self.begin().await
     }
 }

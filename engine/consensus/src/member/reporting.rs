@@ -20,8 +20,6 @@ use crate::{report_codec, wire};
 const VIEW_APPLY_DELAY: Duration = Duration::from_millis(6);
 /// After this many consecutive late responses from the leader, this node's lease has expired.
 const LATE_MAX: u32 = 3;
-/// While responses stay late, this node pauses its reports once in this many.
-const LATE_PER_PAUSE: u32 = 30;
 
 /// Why the leader did not answer a report with a grant.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,14 +60,16 @@ impl Member {
             // A node that cannot store the log falls behind the view, and gets no lease.
             let unleased_for = sent.saturating_sub(*lock(&self.0.leased_until));
             let is_log_stuck = !unleased_for.is_zero() && self.store().busy_for() > timing.lease;
-            report.stall =
-                report.stall.or(is_log_stuck.then(|| Stall::Disk(unleased_for.min(self.store().busy_for()))));
+            let log_stall = is_log_stuck.then(|| unleased_for.min(self.store().busy_for()));
+            // A node that hears no grant in time cannot serve, but its reports may arrive and prevent a failover.
+            let link_stall = (late_count >= LATE_MAX && report.stale_for.is_some()).then_some(unleased_for);
+            report.stall = report.stall.or(log_stall.or(link_stall).map(Stall::Disk));
             let answer = self.report(&current, &report, sent, timing).await;
             late_count = if answer == Err(Unanswered::Late) { late_count + 1 } else { 0 };
-            if late_count % LATE_PER_PAUSE == LATE_MAX && self.can_be_replaced() {
-                // This node has no lease and cannot serve, but its reports may still reach the leader and prevent a
-                // failover. Stop reporting for a while, or until the leader changes.
+            if late_count >= LATE_MAX && report.stale_for.is_none() && self.can_be_replaced() {
+                // The leader would keep choosing this restarted primary for its data, unless it falls silent.
                 let _ = timeout(timing.lease * 3 / 2, await_other_leader(&current)).await;
+                late_count = 0;
             }
             // The log may have been discarded while the report was on its way.
             let grant = answer.ok().filter(|_| self.current().is_some_and(|now| now.id == current.id));
@@ -77,6 +77,9 @@ impl Member {
                 if !grant.lease.is_zero() {
                     timing.lease = grant.timeout;
                     *lock(&self.0.leased_until) = sent + grant.lease;
+                    if self.known_view().node(self.0.plan.own).is_some_and(|own| !own.is_down) {
+                        lock(&self.0.standing).up_until = Some((sent + grant.lease, grant.timeout));
+                    }
                     self.0.host.allow(sent + grant.lease, grant.settled);
                 }
                 self.0.host.follow(&grant);

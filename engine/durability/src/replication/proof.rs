@@ -79,6 +79,12 @@ impl Prover {
         self.cluster.clustering.exclusive_epoch(self.cluster.clock.mono_us())
     }
 
+    /// True if this primary is stuck, and its lease has expired.
+    pub fn is_being_replaced(&self) -> bool {
+        let TimedCluster { clustering, clock, .. } = &self.cluster;
+        clustering.leased_until_us() < clock.mono_us() && clustering.stats().is_stuck
+    }
+
     /// True if `epoch` is not older than one that the stream has.
     pub fn is_current(&self, epoch: u64) -> bool {
         epoch >= self.epoch

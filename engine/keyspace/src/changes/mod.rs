@@ -706,6 +706,11 @@ impl Observers {
         self.tiers.iter().any(Tier::is_backlogged)
     }
 
+    /// The items that the SSD tiers have dropped because they were full.
+    pub fn tier_evictions(&self) -> u64 {
+        self.tiers.iter().map(|tier| tier.stats().evicted).sum()
+    }
+
     /// True if items wait in memory because an SSD tier cannot take them yet.
     pub fn has_waiting_demotions(&self) -> bool {
         self.demotions.iter().any(|demotions| demotions.waiting_bytes > 0)

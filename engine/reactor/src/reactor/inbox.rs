@@ -68,5 +68,8 @@ fn is_view_due(core: &Core) -> bool {
 }
 
 fn request_loan(core: &mut Core) {
-    core.loans.request_all(Purpose::Reconfigure, &core.cache, true);
+    // The other cores may have drained. They need their shards to write them to the SSD.
+    if !core.stopping {
+        core.loans.request_all(Purpose::Reconfigure, &core.cache, true);
+    }
 }

@@ -79,6 +79,11 @@ pub trait ReplicationSink: Send {
         None
     }
 
+    /// Makes the next fsync ring this core's doorbell. Returns false if the first `count` events need none.
+    fn wake_after_sync(&self, _count: u64) -> bool {
+        false
+    }
+
     /// Where this core publishes its floor.
     fn floor(&self) -> Arc<Floor> {
         Arc::default()

@@ -1,5 +1,6 @@
 //! Whether a core may sleep after a tick, and for how long.
 
+use crate::reactor::clients::unsynced;
 use crate::reactor::core::Core;
 use crate::reactor::periodic;
 
@@ -7,8 +8,6 @@ use crate::reactor::periodic;
 const VIEW_POLL_US: u64 = 5_000;
 /// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
 const THREAD_POLL_US: u64 = 200;
-/// The longest sleep while replies wait for an fsync.
-const FSYNC_POLL_US: u64 = 50;
 /// The longest sleep while an account is filling up, or something waits for one.
 const PRESSURE_POLL_US: u64 = 1_000;
 
@@ -40,6 +39,9 @@ pub fn us_max(core: &Core) -> u64 {
     limit(core.corks.next_due_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
     limit(core.mesh.next_delivery_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
     limit(core.loans.sleep_us_max());
+    if !core.unsynced.is_empty() {
+        limit(Some(unsynced::sleep_us_max(core)));
+    }
     if core.waiters.needs_polling(&core.cache) {
         limit(core.waiters.sleep_us_max(&core.cache));
     }
@@ -49,9 +51,7 @@ pub fn us_max(core: &Core) -> u64 {
 /// How soon the core has to look for something that does not wake it.
 #[inline(always)]
 fn poll_us(core: &Core) -> u64 {
-    if !core.unsynced.is_empty() {
-        FSYNC_POLL_US
-    } else if core.has_snapshot_work() || core.peers.is_connecting() || core.cache.scripts.awaits_lock() {
+    if core.has_snapshot_work() || core.peers.is_connecting() || core.cache.scripts.awaits_lock() {
         THREAD_POLL_US
     } else if core.pressure.needs_polling || !core.grants.is_idle() {
         PRESSURE_POLL_US

@@ -93,7 +93,8 @@ impl EventLoop {
 
 fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tier)>, String> {
     let until_us = reactor.clock().now().mono_us + SPILL_US_MAX;
-    let mut spilling = SpillCursor::default();
+    let evictions = |core: &Core| (!core.cache.shards.is_lent()).then(|| core.cache.shards.observers.tier_evictions());
+    let (mut spilling, evicted_before) = (SpillCursor::default(), evictions(reactor.core()));
     let tick = |reactor: &mut Reactor<R, HostClock>, wait| reactor.tick(wait).map(drop).map_err(ring_failed);
     // The writes of an unfinished script must not outlast the process.
     while !reactor.core().cache.shards.is_lent()
@@ -118,7 +119,16 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
     }
     reactor.core().cache.shards.observers.write_tiers();
     tick(reactor, Wait::No)?;
-    while !reactor.core().disk.is_idle() || reactor.core().cache.shards.ssd_transit_bytes()[0] > 0 {
+    while !reactor.core().cache.shards.is_lent() {
+        if reactor.core().disk.is_idle() && reactor.core().cache.shards.ssd_transit_bytes()[0] == 0 {
+            if let Some(count @ 1..) = evictions(reactor.core()).zip(evicted_before).map(|(now, before)| now - before) {
+                tracing::warn!(
+                    "SSD tier: core {core} has dropped {count} items during the shutdown, because the file of a shard \
+                     is full; raise l2-size"
+                );
+            }
+            return Ok(reactor.core().cache.take_tiers());
+        }
         if reactor.clock().now().mono_us > until_us + SPILL_US_MAX {
             tracing::error!("SSD writes timed out during shutdown; the next start recovers as after a crash");
             return Ok(Vec::new());
@@ -126,7 +136,7 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
         reactor.core().cache.shards.observers.write_tiers();
         tick(reactor, Wait::AtMost(Duration::from_millis(1)))?;
     }
-    Ok(reactor.core().cache.take_tiers())
+    Ok(Vec::new())
 }
 
 /// Ticks until the drain is complete.

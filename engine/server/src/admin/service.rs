@@ -121,7 +121,15 @@ impl Service {
 
     /// After a start a node also waits for the cluster to settle, so that a rolling update may then stop the next one.
     fn of_cluster(&self) -> Option<Outage> {
-        let stats = self.clustering.as_ref()?.stats();
+        // The watchdog also counts files that fail, which have their own causes.
+        let (has_failed_files, stats) = (self.of_data_files().is_some(), self.clustering.as_ref()?.stats());
+        if stats.is_stuck && !has_failed_files {
+            return outage(
+                "stuck",
+                Probe::Ready,
+                "the disk of dir, or a thread, makes no progress; the log says which",
+            );
+        }
         if !stats.is_ready {
             return outage(
                 "no-contact",

@@ -19,6 +19,8 @@ use crate::cluster::watchdog::Watchdog;
 
 /// A replica that has heard nothing from its primary for this long misses writes. A primary sends ten PINGs a second.
 const LINK_SILENCE_MAX: Deadline = Deadline::new(500, 35);
+/// How long a restarted primary stays unavailable to receive a donor's SSD items.
+const SSD_FETCH_MAX: Deadline = Deadline::new(5000, 500);
 
 /// The parts of the server that the member needs.
 #[derive(Clone)]
@@ -76,7 +78,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 struct State {
     watchdog: Watchdog,
-    is_stalled: bool,
+    /// When it began to wait for the SSD items of a donor.
+    fetches_ssd_since: Option<Duration>,
     /// When it last reported, and the last long gap between two reports.
     reported_at: Duration,
     pause: Option<(Duration, Duration)>,
@@ -111,7 +114,7 @@ impl ServerHost {
         let watchdog = Watchdog::new(parts.live.environment(), Arc::clone(&parts.pulses));
         let state = State {
             watchdog,
-            is_stalled: false,
+            fetches_ssd_since: None,
             reported_at,
             pause,
             has_reported_as_primary,
@@ -194,6 +197,9 @@ impl ServerHost {
     fn follow_succession(&self, grant: &Grant) {
         let HostParts { clustering, first_core, .. } = &self.parts;
         let before = std::mem::replace(&mut clustering.copy().donor, grant.donor);
+        if before.is_some() && grant.donor.is_none() && self.state().fetches_ssd_since.is_some() {
+            tracing::warn!("the fetch from a replica has ended before all its SSD items arrived; the others are lost");
+        }
         if before != grant.donor {
             lock(&self.views).send(first_core, clustering);
         }
@@ -259,7 +265,7 @@ impl Host for ServerHost {
         };
         let timing = Timing { lease: cluster_state.view.lease() };
         let stall = state.watchdog.check(timing.report_every(), timeout);
-        state.is_stalled = stall.is_some();
+        clustering.stats().is_stuck = stall.is_some();
         if state.watchdog.is_feed_stuck(timeout) {
             // Writes wait until that thread runs again.
             primary_role.set_stream_usage(primary_role.held_bytes(), true);
@@ -267,7 +273,11 @@ impl Host for ServerHost {
         let unsure_for = state.note_report(self.now(), timing.lease, link.is_connected);
         let (is_loading_files, copy) = (self.is_loading_files(), clustering.copy().clone());
         let is_syncing = link.is_syncing && copy.donor.is_none();
-        let position = if clustering.has_copy() { copy.position } else { Position::default() };
+        // The donor will discard its SSD items when it syncs with this node, so the fetch is incomplete without them.
+        let fetches_ssd = state.has_reported_as_primary && copy.donor.is_some() && link.is_receiving_ssd_items;
+        state.fetches_ssd_since = fetches_ssd.then(|| state.fetches_ssd_since.unwrap_or(self.now()));
+        let is_partial = state.fetches_ssd_since.is_some_and(|at| self.now() < at + SSD_FETCH_MAX.of(timing.lease));
+        let position = if clustering.has_copy() && !is_partial { copy.position } else { Position::default() };
         let common = Report {
             epoch,
             stall,
@@ -338,7 +348,8 @@ impl Host for ServerHost {
 
     fn follow(&self, grant: &Grant) {
         let HostParts { clustering, clock, .. } = &self.parts;
-        if self.state().is_stalled && clustering.leased_until_us() < clock.mono_us() {
+        let is_stuck = clustering.stats().is_stuck;
+        if is_stuck && clustering.leased_until_us() < clock.mono_us() {
             // Requests need not wait for a lease: this node is being replaced.
             clustering.revoke();
         }
@@ -400,7 +411,9 @@ impl Host for ServerHost {
 
     fn note_fault(&self, error: Option<&consensus::Error>) {
         match error {
+            Some(error @ consensus::Error::Removed) => tracing::warn!("this node serves no keys: {error}"),
             Some(error) => tracing::error!("this node takes no part in its cluster: {error}"),
+            None if self.parts.clustering.fault().is_none_or(|fault| !fault.is_of_disk) => {}
             None => tracing::info!("the Raft log can be written again, so this node returns to its cluster"),
         }
         self.parts

@@ -61,7 +61,7 @@ impl Watchdog {
             (false, Some(at)) => {
                 let what = ["the disk of the append-only file or the snapshots", "the propagation thread", "a core"]
                     [at.min(2)];
-                tracing::error!("{what} is stuck; if this node is a primary, a replica will take over");
+                tracing::error!("{what} makes no progress; if this node is a primary, a replica will take over");
             }
             (true, None) => tracing::info!("this node is no longer stuck"),
             _ => {}

@@ -152,11 +152,18 @@ impl BackgroundThreads {
         let open = |(clustering, files)| open_consensus(common, &control, clustering, files, live, &senders[0]);
         let orders = common.clustering.clone().zip(node_files).map(open).transpose()?;
         let log = manifest.map(|manifest| open_log(environment, manifest, &settings)).transpose()?;
-        let (inbox, saves, has_ended) = (senders[0].clone(), common.saves.clone(), has_ended(common));
+        let (saves, has_ended) = (common.saves.clone(), has_ended(common));
         let cluster = common.timed_cluster();
-        let links = primary::PropagatorInputs { inbox, saves, log, cluster, report_fatal: print_error, has_ended };
+        let links = primary::PropagatorInputs {
+            inboxes: senders.clone(),
+            saves,
+            log,
+            cluster,
+            report_fatal: print_error,
+            has_ended,
+        };
         let primary::PropagatorParts { propagator, core_senders, control_sender, snapshot_channels } =
-            primary::create_propagator(core_count, common.primary_role.clone(), live.clone(), links)?;
+            primary::create_propagator(common.primary_role.clone(), live.clone(), links)?;
         let transfer = Box::new(primary::SnapshotSender::new(snapshot_channels, live.clone(), core_count));
         let (writer, outlets) = saves::outlets(core_count, common.saves.clone(), live.clone(), files.clone(), transfer);
         let (loader, snapshot_inputs) = loader.unzip();

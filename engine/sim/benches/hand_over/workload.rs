@@ -1,6 +1,6 @@
 //! The workloads, and their requests. They follow those of `pinion-bench scale`.
 //!
-//! Every request is drawn anew: a repeated set of pipelines would make its keys hot.
+//! Every request is random: a repeated set of pipelines would make its keys hot.
 
 use cache::{SLOT_COUNT, initial_owner, shard_count};
 use client::{encode, request};

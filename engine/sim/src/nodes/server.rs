@@ -136,7 +136,7 @@ impl Server {
         let (sender, post) = mpsc::channel();
         let has_ended = Box::new(|| false);
         let links = durability::replication::primary::PropagatorInputs {
-            inbox: sender.into(),
+            inboxes: vec![sender.into()],
             saves,
             log,
             cluster: None,
@@ -144,7 +144,7 @@ impl Server {
             has_ended,
         };
         let PropagatorParts { propagator, mut core_senders, snapshot_channels, .. } =
-            create_propagator(1, primary_role, live.clone(), links)?;
+            create_propagator(primary_role, live.clone(), links)?;
         let copier = SnapshotSender::new(snapshot_channels, live, 1);
         core.saver.sink = Some(Box::new(SnapshotWriter { copier, saves: core.cache.saves.clone() }));
         core.saver.items_per_tick = ITEMS_PER_STEP;

@@ -13,7 +13,11 @@ const REPLICA_LAG_S_MAX: f64 = 5.0;
 const BACKUP_GRACE_S: u64 = 600;
 
 pub(super) fn stalled(status: &Status) -> Option<Problem> {
-    let stall = status.server.stalled.as_ref()?;
+    let Some(stall) = &status.server.stalled else {
+        let outage = status.server.outage.as_ref().filter(|outage| outage.cause == "stuck")?;
+        let remedy = "Check the host for a hung disk or a lack of CPU. The node recovers by itself.";
+        return found(Critical, format!("This node is stuck: {}", outage.text), remedy);
+    };
     found(
         Critical,
         format!("Core {} has not run for {}", stall.core, duration(stall.for_s as u64)),

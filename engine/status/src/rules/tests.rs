@@ -83,6 +83,8 @@ type Case = (fn(&mut Status), &'static str, &'static str);
 const CASES: &[Case] = &[
     (|_| {}, "", ""),
     (|it| it.server.stalled = Some(Stall { core: 1, for_s: 3.0 }), "stalled", "Core 1 has not run for 3 s"),
+    (|it| it.server.outage = Some(crate::Outage { cause: "stuck".into(), text: "the disk".into() }), "stalled",
+        "stuck: the disk"),
     (|it| it.server.is_script_busy = true, "busy-script", "critical"),
     (|it| it.server.loading_percent = Some(40), "loading", "40%"),
     (|it| cluster(it).has_lease = false, "no-majority", "critical"),

@@ -1,4 +1,4 @@
-//! The keys that have left their frame while a scan is under way. Reclaim may drop that frame before the scan reaches
+//! The keys that have left their frame during a scan. Reclaim may drop that frame before the scan reaches
 //! it, and the key may then be in memory or at a place that the scan has passed. So the scan also visits these keys.
 //!
 //! Invariant: from the moment a scan enters the shard's memory until it ends here, every key that leaves a frame is

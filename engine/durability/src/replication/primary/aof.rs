@@ -104,7 +104,8 @@ impl AofWriter {
         self.has_gap &= log.lacks_base();
         if !self.barrier.waits_for_fsync() {
             log.write();
-            return;
+            // `appendfsync` may have just changed.
+            return self.barrier.wake_sleepers();
         }
         log.sync();
         if let Some(error) = log.failure() {

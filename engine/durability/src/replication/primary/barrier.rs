@@ -3,12 +3,15 @@
 //! With `appendfsync always` their replies wait for the fsync. With any setting a core blocks while too many bytes are
 //! queued, which provides backpressure.
 //!
-//! Invariant: a write that follows the reply to CONFIG SET is treated by the new `appendonly` and `appendfsync`.
+//! Invariants
+//! - A write that follows the reply to CONFIG SET is treated by the new `appendonly` and `appendfsync`.
+//! - A core asks to be woken before it reads the synced count, so it misses no fsync.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 
 use environment::FOREVER;
+use reactor::WakingSender;
 use settings::{AppendSync, LiveSettings};
 
 /// The queue limit is `maxmemory` divided by this, clamped to `QUEUED_BYTES`. Chunks are not charged while the
@@ -28,12 +31,14 @@ pub struct WriteBarrier {
     /// The number of events that have been sent or are about to be, and how many of the first ones are on disk.
     sent_count: AtomicU64,
     synced_count: AtomicU64,
+    /// For each core, whether it has asked to be woken after the next fsync, and its inbox.
+    sleepers: Vec<(AtomicBool, WakingSender)>,
     is_closed: AtomicBool,
 }
 
 impl WriteBarrier {
     /// Creates a barrier that has the largest queue limit and does not make cores wait for fsync.
-    pub fn new(live: LiveSettings) -> WriteBarrier {
+    pub fn new(live: LiveSettings, inboxes: &[WakingSender]) -> WriteBarrier {
         WriteBarrier {
             live,
             has_aof: AtomicBool::new(false),
@@ -42,6 +47,7 @@ impl WriteBarrier {
             queued_bytes_max: AtomicUsize::new(*QUEUED_BYTES.end() as usize),
             sent_count: AtomicU64::new(0),
             synced_count: AtomicU64::new(0),
+            sleepers: inboxes.iter().map(|inbox| (AtomicBool::new(false), inbox.clone())).collect(),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -66,7 +72,9 @@ impl WriteBarrier {
 
     /// Sets whether there is an AOF that a restart could load.
     pub fn set_has_aof(&self, has_aof: bool) {
-        self.has_aof.store(has_aof, Ordering::Release);
+        if self.has_aof.swap(has_aof, Ordering::AcqRel) != has_aof {
+            self.wake_sleepers();
+        }
     }
 
     /// True if replies wait for the fsync of earlier writes.
@@ -122,6 +130,25 @@ impl WriteBarrier {
     /// Records that the first `count` events are on disk.
     pub fn mark_synced(&self, count: u64) {
         self.synced_count.fetch_max(count, Ordering::Release);
+        self.wake_sleepers();
+    }
+
+    /// Makes the next fsync wake `core`. Returns false if the first `count` events need none.
+    pub fn wake_after_sync(&self, core: usize, count: u64) -> bool {
+        self.sleepers[core].0.store(true, Ordering::Relaxed);
+        // Pairs with the fence in `wake_sleepers`.
+        fence(Ordering::SeqCst);
+        self.unsynced().is_some_and(|events| events.start < count)
+    }
+
+    /// Wakes the cores whose replies wait, because they may not have to any longer.
+    pub fn wake_sleepers(&self) {
+        fence(Ordering::SeqCst);
+        for (is_waiting, inbox) in &self.sleepers {
+            if is_waiting.load(Ordering::Relaxed) && is_waiting.swap(false, Ordering::Relaxed) {
+                inbox.wake();
+            }
+        }
     }
 
     /// Releases all cores for good, when the propagation thread exits.

@@ -52,10 +52,16 @@ impl Propagator {
             self.last_link_us = now.mono_us;
             self.fsynced.report(replica_role, &link, &self.aof);
         }
-        if self.stream.term > 0 && !self.primary_role.is_failing_over() {
+        if self.stream.term > 0 && !self.is_ending_stream() {
             self.send_timestamp(now);
             vouched.into_iter().for_each(|(questions, epoch)| self.answer(&questions, epoch));
         }
+    }
+
+    /// True if a replica is about to take over. The stream then gets no PINGs: a node that had one more than the
+    /// successor would need a full sync.
+    pub(super) fn is_ending_stream(&self) -> bool {
+        self.primary_role.is_failing_over() || self.prover.as_ref().is_some_and(Prover::is_being_replaced)
     }
 
     /// True if a replica waits for the checkpoint.

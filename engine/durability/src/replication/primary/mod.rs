@@ -124,8 +124,8 @@ pub struct Propagator {
 
 /// What the propagation thread needs from the rest of the server.
 pub struct PropagatorInputs {
-    /// The inbox of the first core.
-    pub inbox: WakingSender,
+    /// The inbox of each core.
+    pub inboxes: Vec<WakingSender>,
     /// The shared state of snapshots.
     pub saves: SaveState,
     /// The AOF, if it is enabled at startup.
@@ -150,19 +150,18 @@ pub struct PropagatorParts {
     pub snapshot_channels: SnapshotChannels,
 }
 
-/// Sets up propagation for `core_count` cores.
+/// Sets up propagation.
 ///
 /// # Errors
 /// A message for the operator, if no file descriptor is left.
 pub fn create_propagator(
-    core_count: usize,
     primary_role: PrimaryRole,
     live: LiveSettings,
     links: PropagatorInputs,
 ) -> Result<PropagatorParts, String> {
+    let PropagatorInputs { inboxes, saves, log, cluster, report_fatal, has_ended } = links;
     let (queue, core_senders) =
-        EventQueue::new(core_count, live.clone()).map_err(|error| format!("cannot create an eventfd: {error}"))?;
-    let PropagatorInputs { inbox, saves, log, cluster, report_fatal, has_ended } = links;
+        EventQueue::new(&inboxes, live.clone()).map_err(|error| format!("cannot create an eventfd: {error}"))?;
     queue.barrier.set_has_aof(log.is_some());
     let control_sender = queue.control_sender();
     let ((snapshot_jobs, jobs), (results, snapshot_results)) = (mpsc::channel(), mpsc::channel());
@@ -189,9 +188,8 @@ pub fn create_propagator(
         replica_count: 0,
         checked_members: (0, 0),
         waiters: AckWaiters::default(),
-        failovers: Failovers::new(primary_role.clone(), inbox),
+        failovers: Failovers::new(primary_role.clone(), inboxes[0].clone()),
         ssd_sync: SsdSync::default(),
-
         fsynced: FsyncTracker::default(),
         snapshot_jobs,
         snapshot_results,
@@ -592,7 +590,7 @@ impl Propagator {
 
     /// Keeps replicas from timing out: a PING in the stream, and a newline for those that wait for a snapshot.
     fn send_heartbeats(&mut self, ping_period: Duration) {
-        if self.has_elapsed(self.last_ping_us, ping_period) && !self.primary_role.is_failing_over() {
+        if self.has_elapsed(self.last_ping_us, ping_period) && !self.is_ending_stream() {
             self.last_ping_us = self.now.mono_us;
             if self.replicas.iter().any(Replica::needs_stream) {
                 self.stream.backlog.push(&request(["PING"]));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 
-use reactor::{Floor, ReplicationEvent, ReplicationSink};
+use reactor::{Floor, ReplicationEvent, ReplicationSink, WakingSender};
 use settings::LiveSettings;
 
 use super::BULK_LAG_BYTES;
@@ -49,12 +49,15 @@ struct EventSender {
 
 impl EventQueue {
     /// Creates the queue and one sender for each core.
-    pub fn new(core_count: usize, live: LiveSettings) -> io::Result<(EventQueue, Vec<Box<dyn ReplicationSink>>)> {
-        let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(live)));
+    pub fn new(
+        inboxes: &[WakingSender],
+        live: LiveSettings,
+    ) -> io::Result<(EventQueue, Vec<Box<dyn ReplicationSink>>)> {
+        let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(live, inboxes)));
         let (sender, receiver) = mpsc::channel();
-        let (spares, returned): (Vec<_>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
+        let (spares, returned): (Vec<_>, Vec<_>) = inboxes.iter().map(|_| mpsc::channel()).unzip();
         let spares = spares.into_iter().map(|sender| (sender, Arc::default())).collect();
-        let floors = (0..core_count).map(|_| Arc::default()).collect();
+        let floors = inboxes.iter().map(|_| Arc::default()).collect();
         let queue = EventQueue { waker, barrier, sender, receiver, spares, floors };
         let senders = returned.into_iter().enumerate().map(|(core, spares)| queue.sender_for(core, spares)).collect();
         Ok((queue, senders))
@@ -124,6 +127,10 @@ impl ReplicationSink for EventSender {
         self.barrier.unsynced()
     }
 
+    fn wake_after_sync(&self, count: u64) -> bool {
+        self.barrier.wake_after_sync(self.core, count)
+    }
+
     fn floor(&self) -> Arc<Floor> {
         Arc::clone(&self.floor)
     }
@@ -144,7 +151,8 @@ mod tests {
     #[test]
     fn a_burst_leaves_a_bounded_pool_of_buffers() {
         let host = HostLimits { memory_bytes: 1 << 30, clients_max: 100, cpus: 1 };
-        let (queue, mut senders) = EventQueue::new(1, LiveSettings::new(Loaded::default(), host)).unwrap();
+        let live = LiveSettings::new(Loaded::default(), host);
+        let (queue, mut senders) = EventQueue::new(&[mpsc::channel().0.into()], live).unwrap();
         for _ in 0..2 {
             (0..100).for_each(|_| queue.recycle(0, Vec::with_capacity(SPARE_BYTES_MAX)));
             assert_eq!((0..100).map(|_| senders[0].spare().capacity()).sum::<usize>(), POOL_BYTES_MAX);

@@ -132,7 +132,7 @@ pub fn release(core: &mut Core, index: u32) {
     set_grant(core, index, Grant::Unneeded);
 }
 
-/// Call when a request has run. The next one has to ask anew, or one client could keep a grant forever.
+/// Call when a request has run. The next one has to ask again, or one client could keep a grant forever.
 #[inline]
 pub fn release_after_request(core: &mut Core, index: u32) {
     let Some(connection) = core.connections.at(index).filter(|it| it.grant != Grant::Unneeded) else { return };

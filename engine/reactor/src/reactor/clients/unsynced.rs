@@ -16,6 +16,10 @@ use uring::{Outgoing, Ring, Token};
 
 use crate::connection::{CloseReason, Connection};
 use crate::reactor::core::Core;
+use crate::reactor::periodic::SWEEP_EVERY_US;
+
+/// The longest sleep of a core without a doorbell while its replies wait for an fsync.
+const FSYNC_POLL_US: u64 = 50;
 
 /// Replies that count as being sent, and wait for an fsync.
 #[derive(Default)]
@@ -69,6 +73,17 @@ pub fn release<R: Ring>(core: &mut Core, ring: &mut R) {
         if !connection.transport.release_send(ring, out) {
             core.mark_dirty(token.slot);
         }
+    }
+}
+
+/// Asks to be woken when the held replies can be sent, and returns how long the core may sleep.
+#[cold]
+pub fn sleep_us_max(core: &Core) -> u64 {
+    let awaited = core.replication.sink.as_ref().zip(core.unsynced.held.front());
+    match core.doorbell {
+        None => FSYNC_POLL_US,
+        Some(_) if awaited.is_some_and(|(sink, (count, ..))| sink.wake_after_sync(*count)) => SWEEP_EVERY_US,
+        Some(_) => 0,
     }
 }
 

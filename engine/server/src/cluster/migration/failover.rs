@@ -18,6 +18,7 @@ use reactor::ReplicationEvent;
 
 use super::Migrator;
 use super::handover::{Handover, SourceNode};
+use crate::cluster::peers::propose_and_wait;
 
 /// How long a replica may take to catch up before clients are paused.
 const CATCH_UP_TIMEOUT: Deadline = Deadline::new(3000, 100);
@@ -89,6 +90,10 @@ impl Migrator {
         let Some(successor) = find_replica(&state, &address.0, address.1) else {
             return Err(Error::Unexpected("the replica is not a member of the cluster".to_owned()));
         };
+        // A leader without a majority would keep the failover in its log, and commit it at some later time.
+        if let Some(Err(error)) = propose_and_wait(self.live.environment(), &self.orders, Change::nothing()) {
+            return Err(Error::Unexpected(error.to_string()));
+        }
         let (mut local, mut remote) = (self.connect_local()?, self.connect_to(successor)?);
         let paused_at = self.now();
         let result = local.call(slots_command(&["HOLD-SLOTS"], &(0..SLOT_COUNT).collect::<Vec<_>>())).and_then(|_| {

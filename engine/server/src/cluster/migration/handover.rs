@@ -143,8 +143,8 @@ impl<E: SourceNode> Handover<'_, E> {
         let epoch = match outcome {
             Ok(epoch) => epoch,
             // The change may have been rejected because an earlier attempt succeeded, so still wait for the current
-            // view. Committing an empty change returns its epoch.
-            Err(_) => commit(&Change::Join { nodes: Vec::new(), epoch: 0 })?.map_err(Error::Unexpected)?,
+            // view.
+            Err(_) => commit(&Change::nothing())?.map_err(Error::Unexpected)?,
         };
         let lags = |node: &mut Connection<E::Stream>| {
             let applied = node.call(["PINION", "RELEASED", &epoch.to_string()]).and_then(unsigned);
