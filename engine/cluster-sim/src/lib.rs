@@ -8,7 +8,7 @@
 //! - A run depends only on its seed and its build.
 //! - A process has one run. Libraries keep counters in statics, and the memory of a crashed node is never freed.
 //!
-//! Absent on purpose: io_uring and the SSD tier, which `pinion-sim` covers; TLS, origins and HTTP.
+//! Absent on purpose: io_uring, which `pinion-sim` covers; TLS, origins and HTTP.
 #![deny(unsafe_code)]
 
 pub mod chaos;

@@ -1,8 +1,11 @@
 //! `pinion-cluster-sim`: runs seeds of random faults, or measures the simulator's speed.
 #![deny(unsafe_code)]
 
+use std::num::NonZero;
 use std::ops::Range;
 use std::process::{Command, ExitCode};
+use std::sync::Mutex;
+use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
@@ -19,6 +22,9 @@ struct Options {
     /// The episodes of faults per seed.
     #[arg(long, default_value_t = 5)]
     episodes: usize,
+    /// The seeds to run at the same time. The default is the number of CPUs, or 1 with --log.
+    #[arg(long)]
+    jobs: Option<NonZero<usize>>,
     /// Print the faults, and the logs of all nodes.
     #[arg(long)]
     log: bool,
@@ -36,18 +42,35 @@ fn parse_seeds(text: &str) -> Result<Range<u64>, &'static str> {
 }
 
 fn main() -> ExitCode {
-    let Options { seeds, episodes, log, speed } = Options::parse();
-    let (first, program) = (seeds.start, std::env::current_exe().expect("the program has a path"));
-    let fails_in_child = |seed: &u64| {
+    let options = Options::parse();
+    let Options { seeds: Range { start, end }, episodes, log, .. } = options;
+    let has_failed = match end - start {
+        _ if options.speed => return simulate(start, false, measure_speed),
+        1 => simulate(start, log, move || run_seed(start, episodes)),
+        _ => run_children(&options),
+    };
+    ExitCode::from(u8::from(has_failed))
+}
+
+/// Runs each seed in a process of its own. Returns true after a violation.
+fn run_children(Options { seeds, episodes, jobs, log, .. }: &Options) -> bool {
+    let (left, program) = (Mutex::new(seeds.clone()), std::env::current_exe().expect("the program has a path"));
+    let fails = |seed: &u64| {
         let args = [format!("--seed={seed}"), format!("--episodes={episodes}")];
         !Command::new(&program).args(args).args(log.then_some("--log")).status().is_ok_and(|status| status.success())
     };
-    let has_failed = match seeds.end - first {
-        _ if speed => return simulate(first, false, measure_speed),
-        1 => simulate(first, log, move || run_seed(first, episodes)),
-        _ => seeds.filter(fails_in_child).count() > 0,
-    };
-    ExitCode::from(u8::from(has_failed))
+    let work = || Vec::from_iter(std::iter::from_fn(|| left.lock().ok()?.next()).filter(fails));
+    let job_count = jobs.or(thread::available_parallelism().ok().filter(|_| !log)).map_or(1, NonZero::get);
+    let mut failed: Vec<u64> = thread::scope(|scope| {
+        let workers = Vec::from_iter((0..job_count).map(|_| scope.spawn(work)));
+        workers.into_iter().flat_map(|worker| worker.join().expect("it does not panic")).collect()
+    });
+    failed.sort_unstable();
+    match failed.len() {
+        0 => println!("all {} seeds passed", seeds.end - seeds.start),
+        count => println!("{count} seeds failed: {failed:?}"),
+    }
+    !failed.is_empty()
 }
 
 /// Returns true after a violation.

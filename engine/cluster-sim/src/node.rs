@@ -141,7 +141,8 @@ pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
 
 /// The descriptors of a killed server stay open, so the files that it has locked are replaced by copies.
 fn release_locks(directory: &Path) {
-    for file in files(directory).iter().filter(|it| it.extension().is_some_and(|it| it == "lock" || it == "log")) {
+    let is_locked = |it: &&PathBuf| it.extension().or(it.file_name()).is_some_and(|it| it == "lock" || it == "log");
+    for file in files(directory).iter().filter(is_locked) {
         let copy = file.with_extension("copy");
         fs::copy(file, &copy).and_then(|_| fs::rename(copy, file)).expect("the directory is writable");
     }

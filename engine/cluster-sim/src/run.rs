@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, panic};
 
+use rustix::fs::{Mode, OFlags, open};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
@@ -48,7 +49,12 @@ impl Write for Log {
 pub fn simulate<T: Send + 'static>(seed: u64, prints_log: bool, main: impl FnOnce() -> T + Send + 'static) -> T {
     // Files in memory make the syncs that reach the kernel free.
     let has_room = |path: &&Path| rustix::fs::statvfs(*path).is_ok_and(|it| it.f_bavail * it.f_frsize > 1 << 30);
-    let parent = Some(Path::new("/dev/shm")).filter(has_room).map_or_else(std::env::temp_dir, Path::to_owned);
+    // The SSD tier needs direct I/O, which tmpfs has since Linux 6.6.
+    let has_direct_io = |path: &&Path| open(*path, OFlags::TMPFILE | OFlags::RDWR | OFlags::DIRECT, Mode::RUSR).is_ok();
+    let parent = Some(Path::new("/dev/shm"))
+        .filter(has_room)
+        .filter(has_direct_io)
+        .map_or_else(std::env::temp_dir, Path::to_owned);
     let root = tempfile::TempDir::with_prefix_in("pinion-cluster-sim-", parent).expect("a temporary directory");
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });

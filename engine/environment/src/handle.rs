@@ -47,6 +47,11 @@ impl Environment {
         self.simulation.is_some()
     }
 
+    /// `None` on the host.
+    pub fn simulation(self) -> Option<&'static dyn Simulation> {
+        self.simulation
+    }
+
     /// Ends the process at once, with exit code 1.
     pub fn fail(self) -> ! {
         self.simulation.map_or_else(|| std::process::exit(1), Simulation::fail)

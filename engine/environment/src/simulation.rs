@@ -24,6 +24,8 @@ pub trait Simulation: SimulatedNetwork {
     fn wait(&self, timeout: Duration, is_ready: &mut dyn FnMut() -> bool);
     /// Like `wait`, for a condition that only an event on one of `descriptors` can change.
     fn wait_for_events(&self, descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool);
+    /// Waits for an event of an epoll instance whose registrations are all edge-triggered.
+    fn wait_for_epoll(&self, epoll: BorrowedFd<'_>, timeout: Duration);
     /// Starts a thread.
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>);
     /// Runs `side` on a new thread and `main` on this one, and returns when both have.

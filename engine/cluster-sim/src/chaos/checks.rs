@@ -3,11 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use cluster::{Cause, Failover};
+use cluster::{Cause, FAILOVER_EXPIRY, Failover};
 use redis::Value;
 
 use super::clients::{History, Write};
-use super::faults::{Fault, Kind};
+use super::faults::{Fault, Kind, PLANNED_FAILOVER};
 use super::nodes::{Cluster, Survey, TAGS};
 use crate::node::files;
 
@@ -39,6 +39,8 @@ pub enum Property {
     ToleratesDelays,
     /// After a failover, the replicas that had no fault need no full sync.
     ResyncsPartially,
+    /// A planned failover takes effect before it expires, or not at all.
+    ExpiresRequests,
     /// The cluster is healthy again soon after the faults have ended.
     Recovers,
 }
@@ -66,6 +68,8 @@ pub(super) struct Episode<'e> {
     pub before: Survey,
     /// The length of each node's log by then.
     pub log_lengths: Vec<usize>,
+    /// The wall clock when the first fault could begin.
+    pub began_ms: u64,
     pub history: History,
 }
 
@@ -83,6 +87,7 @@ impl Episode<'_> {
             ));
         }
         findings.extend(self.check_delays());
+        findings.extend(self.check_expiry());
         findings.extend(recovered.is_ok().then(|| self.check_resyncs()).flatten());
         for tag in 0..TAGS.len() {
             let writes = Vec::from_iter(self.history.writes.iter().filter(|write| write.tag == tag));
@@ -109,6 +114,18 @@ impl Episode<'_> {
         Some(self.finding(Property::ToleratesDelays, node, format!("with delays of {delay:?}, node {node} {what}")))
     }
 
+    /// Applies if no fault delays the request on its way, or leads to another planned failover.
+    fn check_expiry(&self) -> Option<Finding> {
+        let is_harmless = |it: &Fault| matches!(it.kind, Kind::Command(_) | Kind::Migrate(_) | Kind::SlowReads(_));
+        let requests = self.faults.iter().filter(|it| it.kind == PLANNED_FAILOVER);
+        let request = requests.max_by_key(|it| it.after).filter(|_| self.faults.iter().all(is_harmless))?;
+        let planned = self.failovers().into_iter().rfind(|it| it.loss.cause == Cause::Planned)?;
+        let delay = Duration::from_millis(planned.loss.at_ms - self.began_ms).saturating_sub(request.after);
+        // A tenth covers the drift of the clocks.
+        (delay > FAILOVER_EXPIRY.of(self.cluster.settings.lease) * 11 / 10)
+            .then(|| self.finding(Property::ExpiresRequests, request.node, format!("a failover took {delay:?}")))
+    }
+
     /// Applies if one fault of a primary has led to one failover.
     fn check_resyncs(&self) -> Option<Finding> {
         let shard = self.before.shards.iter().find(|shard| self.faults.iter().all(|fault| fault.node == shard[0]))?;
@@ -118,8 +135,10 @@ impl Episode<'_> {
         let is_short = shard.iter().any(|node| self.cluster.has_short_backlog(*node));
         let [failover] = &self.failovers()[..] else { return None };
         (is_plain && !is_short && (self.faults.len() == 1 || failover.loss.cause == Cause::Silent)).then_some(())?;
+        // A replica that may not take over can be a PING ahead of the successor.
         let node = shard[1..]
             .iter()
+            .filter(|node| !self.cluster.is_barred(**node))
             .find(|node| self.cluster.has_synced_elsewhere(**node, self.log_lengths[**node], shard[0]))?;
         Some(self.finding(Property::ResyncsPartially, shard[0], format!("node {node} took a full sync")))
     }
@@ -156,7 +175,11 @@ impl Episode<'_> {
         let times = Vec::from_iter(writes.iter().map(|write| write.times[1]).chain([self.history.ended]));
         let outage = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max()?;
         let is_barred = |node: &usize| self.cluster.is_barred(*node);
-        let is_late = outage > self.cluster.settings.lease * FAILOVER_LEASES && !shard[1..].iter().all(is_barred);
+        // Replicas that lag by a delay are not promoted at once, and the primary's last reports arrive that much later.
+        let delay =
+            self.faults.iter().filter_map(|it| it.kind.delay().filter(|_| matches!(it.kind, Kind::Network(..))));
+        let outage_max = self.cluster.settings.lease * FAILOVER_LEASES + delay.sum();
+        let is_late = outage > outage_max && !shard[1..].iter().all(is_barred);
         let has_loaded = self.history.refusals.iter().any(|it| it.1 == shard[0] && it.2.contains("oading"));
         let text = format!("no write for {outage:?}{}", if has_loaded { ", with a loading primary" } else { "" });
         is_late.then(|| self.finding(Property::ReplacesFailedPrimary, shard[0], text))
@@ -184,6 +207,10 @@ impl Episode<'_> {
         }
         // After a migration, the nodes that had a write are right to delete it.
         if !self.cluster.survey().shards[write.tag].contains(&write.node) && has_any(Kind::ends_process) {
+            return None;
+        }
+        // A failover during the transfer of an SSD tier loses the remaining items, and reports that.
+        if write.is_demoted && failovers.iter().any(|it| it.loss.whole_until_ms == 0) {
             return None;
         }
         let running = write.holders.iter().filter(|(_, process)| process.is_alive());
@@ -228,8 +255,13 @@ impl Episode<'_> {
         let mut runs =
             writes.chunk_by(|a, b| is_unconfirmed(a) && is_unconfirmed(b) && b.times[1] < a.times[1] + lease);
         let run = runs.find(|run| run[run.len() - 1].times[1] - run[0].times[1] > lease * UNREPLICATED_LEASES)?;
-        (shard.len() > 1 && self.faults.iter().all(|fault| fault.node == shard[0] && is_local(fault.kind)))
-            .then(|| self.about(Property::KeepsReplicating, run[0], &format!("began {} without a replica", run.len())))
+        // After a restart the replicas wait for a snapshot.
+        let awaits_snapshot = self.faults.iter().any(|fault| fault.kind == Kind::Stall("pinion-saves"))
+            && self.faults.iter().any(|fault| fault.kind.ends_process());
+        (shard.len() > 1
+            && !awaits_snapshot
+            && self.faults.iter().all(|fault| fault.node == shard[0] && is_local(fault.kind)))
+        .then(|| self.about(Property::KeepsReplicating, run[0], &format!("began {} without a replica", run.len())))
     }
 
     fn is_in_a_file(&self, write: &Write) -> bool {

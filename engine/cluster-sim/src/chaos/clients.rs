@@ -9,7 +9,7 @@ use redis::{ConnectionLike, Value};
 
 use super::nodes::{Cluster, TAGS};
 use crate::connection::Connection;
-use crate::kernel::{ProcessId, now, random, sleep, spawn};
+use crate::kernel::{ProcessId, await_sole_owner, now, random, sleep, spawn};
 
 /// The pause between two rounds of a client, in thousandths of a lease.
 const PAUSE_PERMILLE: std::ops::Range<u32> = 20..100;
@@ -30,6 +30,8 @@ pub struct Write {
     pub unix_ms: u64,
     /// WAIT has counted a replica.
     pub is_confirmed: bool,
+    /// A client has asked to move it to the SSD.
+    pub is_demoted: bool,
     /// The replicas that were seen to have it.
     pub holders: Vec<(usize, ProcessId)>,
 }
@@ -88,9 +90,7 @@ impl Clients {
     pub fn stop(self: Rc<Self>) -> History {
         self.must_stop.set(true);
         let ended = now();
-        while Rc::strong_count(&self) > 1 {
-            sleep(Duration::from_millis(20));
-        }
+        await_sole_owner(&self);
         History { ended, ..self.history.take() }
     }
 
@@ -125,6 +125,7 @@ impl Clients {
                     epochs,
                     unix_ms,
                     is_confirmed: false,
+                    is_demoted: false,
                     holders: Vec::new(),
                 }),
                 other => history.refusals.push((tag, node, format!("{other:?}"))),
@@ -139,6 +140,14 @@ impl Clients {
             )
         {
             self.history.borrow_mut().writes[own].iter_mut().for_each(|write| write.is_confirmed = true);
+        }
+        if cluster.settings.has_ssd {
+            let (mut history, tag) = (self.history.borrow_mut(), random(0..TAGS.len()));
+            let write = history.writes.iter_mut().rfind(|write| write.tag == tag)?;
+            write.is_demoted = true;
+            let command = format!("PINION DEMOTE {}", write.key);
+            drop(history);
+            connection.send(&[&command]);
         }
         Some(())
     }

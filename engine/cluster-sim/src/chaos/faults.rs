@@ -3,15 +3,25 @@
 use std::fs::{self, File};
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::nodes::{Cluster, Member, TAGS};
+use super::nodes::{Cluster, Member, SHARED_MEMORY, TAGS};
 use crate::kernel::{self, LinkFault, chance, now, pick, random, sleep};
 use crate::node::files;
 
 /// The threads that can stall alone.
-const THREADS: [&str; 7] =
-    ["pinion-core-0", "pinion-control", "pinion-feed", "pinion-aof", "pinion-follow", "pinion-saves", "pinion-io"];
+const THREADS: [&str; 8] = [
+    "pinion-core-0",
+    "pinion-control",
+    "pinion-feed",
+    "pinion-aof",
+    "pinion-follow",
+    "pinion-saves",
+    "pinion-io",
+    "pinion-files",
+];
 /// How long a service manager waits for a shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) const PLANNED_FAILOVER: Kind = Kind::Command("CLUSTER FAILOVER");
 
 /// What happens to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +104,7 @@ impl Kind {
             8..10 => Kind::HungDisk,
             10..13 => pick(&[Kind::SlowReads(time * 4), Kind::SlowSyncs(time), Kind::FullDisk]),
             13 => pick(&[Kind::ClockJump(pick(&[-3_600_000, -2000, 2000, 3_600_000])), Kind::TouchFiles]),
-            14 => Kind::Command(pick(&["CLUSTER FAILOVER", "CLUSTER FAILOVER", "BGSAVE", "BGREWRITEAOF"])),
+            14 => pick(&[PLANNED_FAILOVER, Kind::Command(pick(&["BGSAVE", "BGREWRITEAOF"]))]),
             _ => Kind::Migrate(random(0..TAGS.len())),
         }
     }
@@ -138,6 +148,14 @@ pub(super) fn plan(cluster: &Cluster) -> Vec<Fault> {
             let kind = pick(&[Kind::Stutter(time), Kind::Network(LinkFault::Delay(time / 2), 100)]);
             add(pick(&[main, survey.leader.unwrap_or(any), any]), kind, random(Duration::ZERO..lease), lease * 4);
         }
+        return faults;
+    }
+    if cluster.settings.has_ssd && chance(15) {
+        // A planned failover during a migration that waits for the disk.
+        let tag = survey.shards.iter().position(|it| *it == shard).expect("it is one of them");
+        add(shard[0], Kind::SlowReads(lease * pick(&[1, 8])), Duration::ZERO, lease * 6);
+        add(shard[0], Kind::Migrate(tag), lease / 4, lease);
+        add(shard[shard.len() - 1], PLANNED_FAILOVER, random(lease / 4..lease), lease * 12);
         return faults;
     }
     for _ in 0..random(1..=2) {
@@ -185,6 +203,7 @@ impl Fault {
             Kind::PowerLoss => {
                 server.kill();
                 host.with(|host| host.lose_power());
+                files(&member.directory.join(SHARED_MEMORY)).iter().for_each(|index| _ = fs::remove_file(index));
             }
             Kind::DataLoss | Kind::Replacement => {
                 server.kill();

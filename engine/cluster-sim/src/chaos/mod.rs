@@ -7,7 +7,6 @@
 mod checks;
 mod clients;
 mod faults;
-
 mod nodes;
 
 use std::rc::Rc;
@@ -16,25 +15,24 @@ use std::time::Duration;
 pub use self::checks::{Finding, Property};
 use self::clients::Clients;
 pub use self::faults::{Fault, Kind};
-
 pub use self::nodes::{Cluster, Settings};
-use crate::kernel::{sleep, spawn};
+use crate::kernel::{ProcessId, await_sole_owner, sleep, spawn};
 
 /// Runs one episode on a healthy cluster, and returns what went wrong.
 pub fn episode(cluster: &Rc<Cluster>, faults: &[Fault]) -> Vec<Finding> {
     let (before, clients, running) = (cluster.survey(), Clients::start(cluster), Rc::new(()));
     let log_lengths = Vec::from_iter((0..cluster.members.len()).map(|node| cluster.server(node).log().len()));
     sleep(cluster.settings.lease / 2);
+    let began_ms = ProcessId::current().host().with(|host| host.wall_time().as_millis() as u64);
     for &fault in faults {
         let (cluster, running) = (Rc::clone(cluster), Rc::clone(&running));
         spawn(move || _ = (fault.inject(&cluster), running));
     }
-    while Rc::strong_count(&running) > 1 {
-        sleep(Duration::from_millis(100));
-    }
-    let recovered = cluster.recover();
+    await_sole_owner(&running);
+    let recovered = cluster.recover(cluster.settings.lease);
     let history = clients.stop();
-    checks::Episode { cluster, faults, before, log_lengths, history }.check(recovered.and_then(|()| cluster.recover()))
+    let recovered = recovered.and_then(|()| cluster.recover(Duration::ZERO));
+    checks::Episode { cluster, faults, before, log_lengths, began_ms, history }.check(recovered)
 }
 
 /// Runs random episodes on a random cluster.

@@ -1,6 +1,7 @@
 //! The cluster of a run, and what its operator sees and does.
 
 use std::cell::RefCell;
+use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ use crate::run::directory;
 pub const TAGS: [&str; 3] = ["b", "c", "a"];
 /// How soon after the last fault a cluster must be healthy. A replica waits a minute after an error of its disk.
 const RECOVERY_MAX: Deadline = Deadline::new(90_000, 3000);
+/// The subdirectory that stands in for `/dev/shm`.
+pub const SHARED_MEMORY: &str = "shm";
 const FIRST_PORT: u16 = 7001;
 
 /// What differs between clusters.
@@ -32,6 +35,8 @@ pub struct Settings {
     pub lease: Duration,
     /// The flags for files.
     pub persistence: &'static str,
+    /// The nodes have an SSD tier, to which the clients demote some of their keys.
+    pub has_ssd: bool,
     /// Flags that only the last node has.
     pub of_last: &'static str,
     /// The time of a sync on a healthy disk.
@@ -43,7 +48,8 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Settings {
         let (lease, sync_time) = (Duration::from_secs(1), Duration::from_micros(300));
-        Settings { node_count: 5, replicas: 1, threads: 1, lease, persistence: "", of_last: "", sync_time, drift: 0.0 }
+        let (persistence, has_ssd, of_last) = Default::default();
+        Settings { node_count: 5, replicas: 1, threads: 1, lease, persistence, has_ssd, of_last, sync_time, drift: 0.0 }
     }
 }
 
@@ -60,6 +66,7 @@ impl Settings {
                 true => pick(&["--appendonly=yes", "--appendonly=yes --appendfsync=always"]),
                 false => pick(&["", "--save=5,1"]),
             },
+            has_ssd: chance(20),
             of_last: pick(&["", "--replica-priority=0", "--cluster-node-timeout=1000", "--repl-backlog-size=16kb"]),
             sync_time: Duration::from_micros(pick(&[300, 300, 3000, 60_000])),
             drift: if chance(50) { 0.04 } else { 0.0 },
@@ -104,6 +111,7 @@ impl Member {
             (state.view.nodes().iter().any(|node| node.is_down), "knows of a node that is down"),
             (shared.saves.is_loading(), "is loading"),
             (link.primary.is_some() && !link.is_connected, "has no link to its primary"),
+            (stats.is_stuck, "is stuck"),
             (!stats.is_ready || !stats.has_settled || !stats.are_voters_settled, "is not ready"),
             (stats.slots_to_move > 0, "is migrating slots"),
         ];
@@ -132,7 +140,8 @@ impl Cluster {
     /// Starts the nodes with each other as seeds, and waits until they are healthy.
     pub fn form(settings: Settings) -> Rc<Cluster> {
         tracing::info!("{settings:?}");
-        let Settings { node_count, replicas, threads, lease, persistence, of_last, sync_time, drift } = settings;
+        let Settings { node_count, replicas, threads, lease, persistence, has_ssd, of_last, sync_time, drift } =
+            settings;
         let ports = FIRST_PORT..FIRST_PORT + node_count as u16;
         let seeds = Vec::from_iter(ports.clone().map(|port| format!("127.0.0.1:{port}"))).join(",");
         let start = |port| {
@@ -146,6 +155,13 @@ impl Cluster {
             );
             let mut flags = Vec::from_iter(flags.split_whitespace().map(|flag| flag.replace(',', " ")));
             flags.push(format!("--cluster-seeds={seeds}"));
+            if has_ssd {
+                for (flag, name) in [("--l2-path", "ssd"), ("--l2-index-path", SHARED_MEMORY)] {
+                    fs::create_dir(directory.join(name)).expect("the directory is writable");
+                    flags.push(format!("{flag}={}", directory.join(name).display()));
+                }
+                flags.push("--l2-size=64mb".to_owned());
+            }
             Member {
                 server: Server::spawn(host, port, &directory, &flags).into(),
                 host,
@@ -154,7 +170,7 @@ impl Cluster {
             }
         };
         let cluster = Rc::new(Cluster { members: ports.clone().map(start).collect(), settings });
-        cluster.recover().expect("the cluster forms");
+        cluster.recover(lease).expect("the cluster forms");
         cluster
     }
 
@@ -226,27 +242,24 @@ impl Cluster {
         }
     }
 
-    /// Restarts the nodes that have exited, and waits until all have been healthy for a moment. The operator reads no
+    /// Restarts the nodes that have exited, and waits until all have been healthy for `calm`. The operator reads no
     /// log, and restarts no node that runs.
-    pub(super) fn recover(&self) -> Result<(), String> {
-        let (lease, began, mut healthy_since, mut has_forced) = (self.settings.lease, now(), now(), false);
-        while now() - healthy_since < lease {
-            sleep(lease / 10);
+    pub(super) fn recover(&self, calm: Duration) -> Result<(), String> {
+        let (lease, began, mut healthy_since, mut has_forced) = (self.settings.lease, now(), None, false);
+        loop {
             if now() - began > RECOVERY_MAX.of(lease) / 2 && !std::mem::replace(&mut has_forced, true) {
                 self.force_barred_failovers();
             }
             let epoch = self.members[0].cluster_state().map_or(0, |state| state.view.epoch());
-            for member in &self.members {
-                member.start_if_stopped();
-                match member.check(epoch) {
-                    Err(why) if now() - began > RECOVERY_MAX.of(lease) => {
-                        return Err(format!("host {} {why}", member.host.0));
-                    }
-                    Err(_) => healthy_since = now(),
-                    Ok(()) => {}
-                }
+            self.members.iter().for_each(Member::start_if_stopped);
+            let check = |member: &Member| member.check(epoch).map_err(|why| format!("host {} {why}", member.host.0));
+            match self.members.iter().try_for_each(check) {
+                Err(why) if now() - began > RECOVERY_MAX.of(lease) => return Err(why),
+                Err(_) => healthy_since = None,
+                Ok(()) if now() - *healthy_since.get_or_insert(now()) >= calm => return Ok(()),
+                Ok(()) => {}
             }
+            sleep(lease / 10);
         }
-        Ok(())
     }
 }

@@ -2,9 +2,9 @@
 
 use std::fs::File;
 use std::future::poll_fn;
-use std::io::{self, Read};
+use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use std::time::Duration;
 use client::SimulatedNetwork;
 use environment::{FOREVER, Simulation};
 use object_store::ObjectStore;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 use tokio::runtime::Runtime;
 
 use super::bucket::Bucket;
+use super::events::{self, TIMED_OUT};
 use super::host::{Clocks, Host, now};
-use super::libraries::{CLOCKS, LOOP_EXIT, LOOP_SLEEP};
+use super::libraries::{CLOCKS, LOOP_EXIT, LOOP_SLEEP, receive_now};
 use super::network;
 use super::threads::{self, ProcessId, sleep};
 
@@ -52,14 +52,14 @@ fn wait_for_disk(time: fn(&mut Host) -> Duration) {
 /// Repeats a call that does not block, for as long as the socket's own call would.
 fn transfer(
     socket: &UnixStream,
-    timeout: Option<Duration>,
+    timeout: fn(&UnixStream) -> io::Result<Option<Duration>>,
     mut call: impl FnMut() -> io::Result<usize>,
 ) -> io::Result<usize> {
     let would_block =
         |result: &io::Result<usize>| result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
     let mut result = call();
     if would_block(&result) && !SockRef::from(socket).nonblocking()? {
-        threads::wait_for_events(&[socket.as_fd()], timeout.unwrap_or(FOREVER), &mut || {
+        threads::wait_for_change(&[socket.as_fd()], timeout(socket)?.unwrap_or(FOREVER), &mut || {
             result = call();
             !would_block(&result)
         });
@@ -69,13 +69,11 @@ fn transfer(
 
 impl SimulatedNetwork for Kernel {
     fn receive(&self, socket: &UnixStream, out: &mut [u8]) -> io::Result<usize> {
-        transfer(socket, socket.read_timeout()?, || {
-            if is_readable(socket) { (&*socket).read(out) } else { Err(io::ErrorKind::WouldBlock.into()) }
-        })
+        transfer(socket, UnixStream::read_timeout, || receive_now(socket, out))
     }
 
     fn send(&self, socket: &UnixStream, bytes: &[u8]) -> io::Result<usize> {
-        transfer(socket, socket.write_timeout()?, || SockRef::from(socket).send_with_flags(bytes, libc::MSG_DONTWAIT))
+        transfer(socket, UnixStream::write_timeout, || SockRef::from(socket).send_with_flags(bytes, libc::MSG_DONTWAIT))
     }
 
     fn addresses(&self, socket: BorrowedFd<'_>) -> io::Result<(SocketAddr, SocketAddr)> {
@@ -97,11 +95,16 @@ impl Simulation for Kernel {
     }
 
     fn wait(&self, timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-        threads::wait(timeout, is_ready);
+        threads::wait(&[], timeout, is_ready);
     }
 
     fn wait_for_events(&self, descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-        threads::wait_for_events(descriptors, timeout, is_ready);
+        threads::wait(descriptors, timeout, is_ready);
+    }
+
+    fn wait_for_epoll(&self, epoll: BorrowedFd<'_>, timeout: Duration) {
+        wait_for_epoll(epoll, timeout);
+        TIMED_OUT.set(Some(epoll.as_raw_fd()).filter(|epoll| !events::is_ready(*epoll)));
     }
 
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) {
@@ -120,7 +123,7 @@ impl Simulation for Kernel {
             }));
             LOOP_EXIT.set(None);
             let Some((epoll, timeout)) = sleep else { return };
-            threads::wait_for_events(&[epoll], timeout, &mut || is_readable(epoll));
+            wait_for_epoll(epoll, timeout);
         }
     }
 
@@ -158,6 +161,7 @@ impl Simulation for Kernel {
     }
 }
 
-fn is_readable(descriptor: impl AsFd) -> bool {
-    poll(&mut [PollFd::new(&descriptor, PollFlags::IN)], Some(&Timespec::default())) != Ok(0)
+fn wait_for_epoll(epoll: BorrowedFd<'_>, timeout: Duration) {
+    events::watch(epoll);
+    threads::wait(&[epoll], timeout, &mut || events::is_ready(epoll.as_raw_fd()));
 }

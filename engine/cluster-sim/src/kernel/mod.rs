@@ -2,6 +2,7 @@
 
 mod bucket;
 mod calls;
+mod events;
 mod host;
 #[allow(unsafe_code)]
 mod libraries;
@@ -18,5 +19,5 @@ pub use self::network::{LinkFault, heal_links, reset_connections, set_link};
 pub(crate) use self::random::seed;
 pub use self::random::{chance, pick, random};
 pub(crate) use self::scheduler::run;
-pub(crate) use self::threads::add_to_digest;
 pub use self::threads::{ProcessId, digest, sleep, spawn};
+pub(crate) use self::threads::{add_to_digest, await_sole_owner};

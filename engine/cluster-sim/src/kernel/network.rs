@@ -12,19 +12,18 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
-use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Range;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use environment::FOREVER;
-use rustix::event::{Timespec, epoll};
 use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
+use super::events;
 use super::host::{HostId, now};
 use super::random::random;
-use super::threads::{self, ProcessId};
+use super::threads::ProcessId;
 
 const LATENCY_US: Range<u64> = 50..300;
 const PACKET_BYTES: usize = 64 << 10;
@@ -33,9 +32,6 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// When a packet is offered again to a full socket, and to a host that cannot be reached.
 const FULL_RETRY: Duration = Duration::from_millis(2);
 const RETRANSMIT_MS: Range<u64> = 20..200;
-
-/// Marks the events of a process's own descriptor. The others are those of an `End`.
-const WATCHED: u64 = 1 << 63;
 
 /// What is wrong with the packets from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +53,6 @@ struct End {
 }
 
 struct Network {
-    epoll: OwnedFd,
     ends: BTreeMap<u64, End>,
     end_count: u64,
     /// The ends with packets in flight, by the time of the first.
@@ -70,8 +65,7 @@ struct Network {
 thread_local! {
     static NETWORK: RefCell<Network> = {
         let (ends, end_count, arrivals, listeners, faults) = Default::default();
-        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).expect("a descriptor is free");
-        RefCell::new(Network { epoll, ends, end_count, arrivals, listeners, faults, buffer: vec![0; PACKET_BYTES] })
+        RefCell::new(Network { ends, end_count, arrivals, listeners, faults, buffer: vec![0; PACKET_BYTES] })
     };
 }
 
@@ -142,36 +136,9 @@ pub(super) fn addresses(socket: BorrowedFd<'_>) -> Option<(SocketAddr, SocketAdd
     Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
 }
 
-/// Reports the events of a descriptor to the threads that wait for it, until it is closed.
-pub(super) fn watch(descriptor: BorrowedFd<'_>) {
-    let data = epoll::EventData::new_u64(WATCHED | descriptor.as_raw_fd() as u64);
-    let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
-    match NETWORK.with_borrow(|network| epoll::add(&network.epoll, descriptor, data, flags)) {
-        Ok(()) | Err(rustix::io::Errno::EXIST) => {}
-        Err(error) => panic!("cannot watch a descriptor: {error}"),
-    }
-}
-
-/// Takes what the processes have sent, and wakes the threads whose descriptors have events.
-pub(super) fn collect() {
-    NETWORK.with_borrow_mut(|network| {
-        let mut room = [MaybeUninit::uninit(); 1024];
-        // Reading an end makes room in its process's socket, which is another event.
-        let mut has_read = true;
-        while std::mem::take(&mut has_read) {
-            let (events, _) =
-                epoll::wait(&network.epoll, &mut room, Some(&Timespec::default())).expect("it does not wait");
-            events.sort_unstable_by_key(|event| event.data.u64());
-            for id in events.iter().map(|event| event.data.u64()) {
-                if id & WATCHED == 0 {
-                    network.read(id);
-                    has_read = true;
-                } else {
-                    threads::wake_for((id ^ WATCHED) as RawFd);
-                }
-            }
-        }
-    });
+/// Takes what a process has sent to an end. `may_have_ended` if the socket has more to tell than its data.
+pub(super) fn read(id: u64, may_have_ended: bool) {
+    NETWORK.with_borrow_mut(|network| network.read(id, may_have_ended));
 }
 
 /// Delivers the packets that are due, and returns when the next one is.
@@ -184,13 +151,13 @@ pub(super) fn deliver() -> Duration {
             let next = network.deliver(id);
             network.arrivals.extend(next.map(|at| (at, id)));
             if was_full {
-                network.read(id);
+                network.read(id, true);
             }
             if [id, id ^ 1].iter().all(|id| network.ends[id].has_ended && network.ends[id].sent.is_empty()) {
                 [id, id ^ 1].iter().for_each(|id| _ = network.ends.remove(id));
             }
         });
-        collect();
+        events::collect();
     }
     next()
 }
@@ -205,13 +172,13 @@ impl Network {
         let (id, unique) = (self.end_count, rustix::fs::fstat(&socket)?.st_ino);
         socket.bind(&SockAddr::unix(format!("\0{local} {peer} {unique}"))?)?;
         socket.set_nonblocking(true)?;
-        epoll::add(&self.epoll, &socket, epoll::EventData::new_u64(id), epoll::EventFlags::IN | epoll::EventFlags::ET)?;
+        events::watch_end(socket.as_fd(), id);
         self.ends.insert(id, End { socket, process, sent: VecDeque::new(), sent_bytes: 0, has_ended: false });
         self.end_count += 1;
         Ok(())
     }
 
-    fn read(&mut self, id: u64) {
+    fn read(&mut self, id: u64, may_have_ended: bool) {
         let to = self.ends[&(id ^ 1)].process.host();
         let end = self.ends.get_mut(&id).expect("both ends exist");
         while !end.has_ended && end.sent_bytes < WINDOW_BYTES {
@@ -227,6 +194,9 @@ impl Network {
             self.arrivals.extend(end.sent.is_empty().then_some((at, id)));
             end.sent.push_back((at, self.buffer[..count].to_vec()));
             (end.sent_bytes, end.has_ended) = (end.sent_bytes + count, count == 0);
+            if count < PACKET_BYTES && !may_have_ended {
+                return;
+            }
         }
     }
 

@@ -46,12 +46,25 @@ struct Thread {
     process: ProcessId,
     name: String,
     /// `None` while it runs. It is never unwound: a killed process runs no destructors.
-    body: Option<ManuallyDrop<Coroutine<(), Pause, ()>>>,
+    body: Option<ManuallyDrop<Coroutine<bool, Pause, ()>>>,
     pause: Pause,
     descriptors: Vec<RawFd>,
+    /// Its condition may have changed since it last checked.
+    is_woken: bool,
     stalled_until: Duration,
     /// When it runs next.
     due: Duration,
+}
+
+impl Thread {
+    fn schedule(&mut self) {
+        self.due = if self.is_woken { self.stalled_until } else { self.pause.until.max(self.stalled_until) };
+    }
+
+    fn wake(&mut self) {
+        self.is_woken = true;
+        self.schedule();
+    }
 }
 
 thread_local! {
@@ -59,7 +72,7 @@ thread_local! {
     static THREADS: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
     static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     static CURRENT: Cell<ProcessId> = const { Cell::new(ProcessId(0)) };
-    static YIELDER: Cell<*const Yielder<(), Pause>> = const { Cell::new(ptr::null()) };
+    static YIELDER: Cell<*const Yielder<bool, Pause>> = const { Cell::new(ptr::null()) };
     /// The descriptors that the running thread is about to wait for.
     static AWAITED: RefCell<Vec<RawFd>> = const { RefCell::new(Vec::new()) };
     static DIGEST: RefCell<DefaultHasher> = RefCell::default();
@@ -97,10 +110,9 @@ impl ProcessId {
             process.stalls.retain(|(other, _)| *other != prefix);
             process.stalls.push((prefix, now() + time));
         });
-        self.each_thread(|thread| thread.stalled_until = self.stalled_until(&thread.name));
         self.each_thread(|thread| {
-            let until = if thread.pause.has_condition { Duration::ZERO } else { thread.pause.until };
-            thread.due = until.max(thread.stalled_until);
+            thread.stalled_until = self.stalled_until(&thread.name);
+            thread.schedule();
         });
     }
 
@@ -119,21 +131,21 @@ impl ProcessId {
     fn wake(self) {
         self.each_thread(|thread| {
             if thread.pause.has_condition && !thread.pause.awaits_events {
-                thread.due = thread.stalled_until;
+                thread.wake();
             }
         });
     }
 
     pub(super) fn spawn(self, name: &str, run: Box<dyn FnOnce()>) {
         let stack = STACKS.with_borrow_mut(Vec::pop).map_or_else(|| DefaultStack::new(STACK_BYTES), Ok);
-        let body = Coroutine::with_stack(stack.expect("there is memory for a stack"), |yielder, ()| {
+        let body = Coroutine::with_stack(stack.expect("there is memory for a stack"), |yielder, _| {
             YIELDER.set(yielder);
             run();
         });
         let (body, due, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
         THREADS.with_borrow_mut(|all| {
-            let (pause, descriptors) = Default::default();
-            all.push(Thread { process: self, name, body, pause, descriptors, stalled_until: due, due })
+            let (pause, descriptors, is_woken) = Default::default();
+            all.push(Thread { process: self, name, body, pause, descriptors, is_woken, stalled_until: due, due })
         });
     }
 
@@ -151,9 +163,18 @@ impl ProcessId {
     }
 }
 
-/// Starts a client on the caller's host.
+/// Starts a client on the caller's host. Its end makes the caller check its condition.
 pub fn spawn(run: impl FnOnce() + 'static) {
-    ProcessId::start(ProcessId::current().host(), run);
+    let parent = ProcessId::current();
+    ProcessId::start(parent.host(), move || {
+        run();
+        parent.wake();
+    });
+}
+
+/// Waits until the threads and clients that the caller has started have dropped their copies of `shared`.
+pub fn await_sole_owner<T>(shared: &Rc<T>) {
+    wait(&[], FOREVER, &mut || Rc::strong_count(shared) == 1);
 }
 
 /// Lets simulated time pass.
@@ -161,25 +182,23 @@ pub fn sleep(time: Duration) {
     suspend(Pause { until: now() + time, has_run: true, ..Pause::default() });
 }
 
-/// Waits for a condition. A wait with a timeout always lets other threads run first, so that no loop stops the time.
-pub(super) fn wait(timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-    wait_for_events(&[], timeout, is_ready);
+/// Waits for a condition. If there are `descriptors`, only their events can change it. A wait with a timeout always
+/// lets other threads run first, so that no loop stops the time.
+pub(super) fn wait(descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+    if !is_ready() {
+        wait_for_change(descriptors, timeout, is_ready);
+    } else if timeout != FOREVER {
+        sleep(Duration::ZERO);
+    }
 }
 
-/// Like `wait`. If there are `descriptors`, only their events can change the condition.
-pub(super) fn wait_for_events(descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+/// Like `wait`, for a condition that has just been false.
+pub(super) fn wait_for_change(descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
     let awaits_events = !descriptors.is_empty();
     let mut pause = Pause { until: now() + timeout, has_condition: true, awaits_events, has_run: true };
-    if timeout == FOREVER && is_ready() {
-        return;
-    }
-    descriptors.iter().for_each(|descriptor| super::network::watch(*descriptor));
+    descriptors.iter().for_each(|descriptor| super::events::watch(*descriptor));
     AWAITED.with_borrow_mut(|all| descriptors.iter().for_each(|it| all.push(it.as_raw_fd())));
-    loop {
-        suspend(pause);
-        if is_ready() || now() >= pause.until {
-            return;
-        }
+    while !(suspend(pause) && is_ready()) && now() < pause.until {
         pause.has_run = false;
     }
 }
@@ -189,26 +208,28 @@ pub(super) fn run_both(side: Box<dyn FnOnce() + '_>, main: Box<dyn FnOnce() + '_
     // panic ends the program.
     let side: Box<dyn FnOnce()> = unsafe { std::mem::transmute(side) };
     let running = Rc::new(());
-    let watched = Rc::downgrade(&running);
+    let watched = Rc::clone(&running);
     ProcessId::current().spawn("side", Box::new(move || _ = (side(), running)));
     main();
-    wait(FOREVER, &mut || watched.strong_count() == 0);
+    await_sole_owner(&watched);
 }
 
-fn suspend(pause: Pause) {
+/// Returns true if the thread was woken, and false if only its time has come.
+fn suspend(pause: Pause) -> bool {
     assert!(LOOP_EXIT.with_borrow(Option::is_none), "a task blocks the control loop; make it a job");
     let yielder = YIELDER.get();
     // SAFETY: the pointer is null outside of `resume`. Within, it is that of the running coroutine, on whose stack the
     // yielder lives.
-    unsafe { yielder.as_ref() }.expect("only a simulated thread can wait").suspend(pause);
+    let is_woken = unsafe { yielder.as_ref() }.expect("only a simulated thread can wait").suspend(pause);
     YIELDER.set(yielder);
+    is_woken
 }
 
 /// Makes the threads that wait for a descriptor check their conditions.
 pub(super) fn wake_for(descriptor: RawFd) {
     THREADS.with_borrow_mut(|all| {
         let waiting = all.iter_mut().filter(|thread| thread.descriptors.contains(&descriptor));
-        waiting.for_each(|thread| thread.due = thread.stalled_until);
+        waiting.for_each(Thread::wake);
     });
 }
 
@@ -228,11 +249,12 @@ pub(super) fn find_due(due: &mut Vec<usize>) -> Duration {
 
 /// Runs a thread until it waits. Returns false if it has only checked its condition.
 pub(super) fn resume(index: usize) -> bool {
-    let (process, body) = THREADS.with_borrow_mut(|all| (all[index].process, all[index].body.take()));
+    let take = |thread: &mut Thread| (thread.process, thread.body.take(), std::mem::take(&mut thread.is_woken));
+    let (process, body, is_woken) = THREADS.with_borrow_mut(|all| take(&mut all[index]));
     let mut body = body.expect("one thread runs at a time");
     CURRENT.set(process);
     CLOCKS.set(Some(process.host().with(|host| host.clocks())));
-    let outcome = body.resume(());
+    let outcome = body.resume(is_woken);
     CLOCKS.set(None);
     YIELDER.set(ptr::null());
     let has_run = THREADS.with_borrow_mut(|all| {
@@ -242,12 +264,11 @@ pub(super) fn resume(index: usize) -> bool {
             return true;
         };
         let thread = &mut all[index];
-        (thread.body, thread.pause, thread.due) = (Some(body), pause, pause.until.max(thread.stalled_until));
+        (thread.body, thread.pause) = (Some(body), pause);
+        thread.schedule();
         if pause.has_run {
             thread.descriptors.clear();
             AWAITED.with_borrow_mut(|awaited| thread.descriptors.append(awaited));
-            // An event may have preceded the wait.
-            thread.due = if pause.has_condition { thread.stalled_until } else { thread.due };
         }
         pause.has_run
     });

@@ -153,6 +153,7 @@ fn a_node_whose_raft_log_had_a_full_disk_says_so_and_returns_by_itself() {
         // The node has to store this failover.
         cluster.server(shard[2]).client().send(&["CLUSTER FAILOVER"]);
         cluster_sim::wait_until("PING names the cause", || ping().contains("Raft log"));
+        assert_eq!(server.state().unwrap().clustering.as_ref().unwrap().leased_until_us(), 0);
         server.process.host().with(|host| host.is_full = false);
         cluster_sim::wait_until("the node answers again", || ping().contains("PONG"));
         pass(&cluster, &[(node, Kind::Command("PING"), 0, 1000)]);
@@ -183,6 +184,67 @@ fn a_replica_that_lags_resumes_from_the_backlog_of_the_promoted_one() {
         let before = full_syncs();
         pass(&cluster, &[(node, Kind::PowerLoss, 800, 3000), (node, Kind::Network(LinkFault::Cut, 0), 0, 3000)]);
         assert_eq!((cluster.survey().shards[0][0], full_syncs()), (shard[2], before));
+    });
+}
+
+#[test]
+fn a_leader_or_primary_whose_links_are_too_slow_for_leases_is_replaced() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        for is_leader in [true, false] {
+            pass(&cluster, &[(primary(&cluster, is_leader), Kind::Network(LinkFault::Delay(ms(380)), 100), 0, 9000)]);
+        }
+    });
+}
+
+#[test]
+fn a_stuck_primary_and_its_replicas_resume_without_a_full_sync() {
+    simulated(|| {
+        let cluster = one_shard(Settings { persistence: "--appendonly=yes", ..Settings::default() });
+        let (node, logs) = (primary(&cluster, false), || [0, 1, 2].map(|node| cluster.server(node).log()).concat());
+        let before = logs().matches("full sync started").count();
+        pass(&cluster, &[(node, Kind::HungDisk, 0, 5000)]);
+        assert_ne!(cluster.survey().shards[0][0], node);
+        assert_eq!(logs().matches("full sync started").count(), before);
+    });
+}
+
+#[test]
+fn a_restarted_primary_fetches_the_ssd_items_of_a_replica_that_may_not_take_over() {
+    simulated(|| {
+        let cluster = one_shard(Settings { has_ssd: true, of_last: "--replica-priority=0", ..Settings::default() });
+        let node = cluster.survey().shards[0][0];
+        let other = (0..2).find(|it| *it != node).unwrap();
+        let slow = (2, Kind::SlowReads(ms(200)), 0, 3000);
+        pass(&cluster, &[(other, CUT, 0, 6000), slow, (node, Kind::DataLoss, 500, 100)]);
+        let primary = cluster.server(node);
+        assert!(primary.log().contains("fetching the newest writes") && !primary.log().contains("others are lost"));
+    });
+}
+
+#[test]
+fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { lease: ms(10_000), ..Settings::default() });
+        let shards = cluster.survey().shards;
+        let spare = shards.iter().find(|shard| shard.len() > 2).unwrap()[2];
+        [30_000, 60_000].into_iter().for_each(|lasts| pass(&cluster, &[(spare, Kind::Stall(""), 0, lasts)]));
+        cluster.server(spare).log_line("the cluster has forgotten this node");
+    });
+}
+
+#[test]
+fn a_failover_without_a_majority_does_not_happen_when_the_majority_returns() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 6, ..Settings::default() });
+        for command in ["CLUSTER FAILOVER", "CLUSTER FAILOVER FORCE"] {
+            let survey = cluster.survey();
+            let tag = survey.shards.iter().position(|it| it.contains(&survey.leader.unwrap())).unwrap();
+            let shard = &survey.shards[tag];
+            let stalls = (0..6).filter(|node| !shard.contains(node)).map(|node| (node, Kind::Stall(""), 0, 14_000));
+            pass(&cluster, &Vec::from_iter(stalls.chain([(shard[1], Kind::Command(command), 50, 0)])));
+            assert_eq!(cluster.survey().shards[tag][0], shard[0], "{command}");
+        }
     });
 }
 

@@ -3,11 +3,12 @@
 use std::io::{Read, Write};
 
 use cluster_sim::chaos::{Cluster, Kind, Settings};
-use cluster_sim::wait_until;
+use cluster_sim::{directory, kernel, wait_until};
 use redis::Value;
+use testkit::run;
 
 use crate::episodes::{ms, one_shard, pass, primary};
-use crate::members::simulated;
+use crate::members::{simulated, standalone, wait_for_reply};
 
 fn is_replaced(persistence: &'static str, kinds: &[(Kind, bool)]) {
     let cluster = one_shard(Settings { persistence, threads: 2, ..Settings::default() });
@@ -79,5 +80,20 @@ fn a_primary_without_a_majority_serves_reads_if_it_is_set_to() {
         ask("CONFIG SET cluster-allow-reads-when-down yes");
         assert_eq!(ask("EXISTS key"), [Value::Int(1)]);
         assert!(is_refused("SET key 2"));
+    });
+}
+
+#[test]
+fn an_fsync_wakes_the_cores_whose_replies_wait_for_it() {
+    simulated(|| {
+        let (server, mut client) = standalone(&directory(), &["--appendonly=yes", "--appendfsync=always"]);
+        wait_for_reply(&mut client, "INFO persistence", |info| info.contains("aof_rewrite_in_progress:0"));
+        let sync_time = ms(20);
+        server.process.host().with(|host| host.sync_time = sync_time);
+        for key in 0..20 {
+            let began = kernel::now();
+            assert_eq!(run(&mut client, &format!("SET {key} value")), "ok");
+            assert!((sync_time..sync_time * 3).contains(&(kernel::now() - began)), "{:?}", kernel::now() - began);
+        }
     });
 }

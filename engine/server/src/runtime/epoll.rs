@@ -5,8 +5,8 @@
 
 use std::thread;
 
+use environment::{FOREVER, Simulation};
 use reactor::HostRing;
-use rustix::event::{PollFd, PollFlags};
 use uring::{EpollRing, FileWorker, Ring, Setup};
 
 use crate::runtime::serve;
@@ -18,6 +18,8 @@ const SETUP: Setup = Setup { sq_entries: 0, cq_entries: 0, buffer_count: 256, bu
 
 /// Threads per core for SSD I/O, which also limits the reads in flight. They run on the core's CPU.
 const FILE_WORKERS: usize = 16;
+/// In a simulation, two suffice to reorder reads and writes.
+const SIMULATED_FILE_WORKERS: usize = 2;
 /// The stack size of the SSD threads. They do little but system calls, yet an unoptimized build needs more than 64 KiB.
 const STACK_BYTES: usize = 256 * 1024;
 
@@ -30,16 +32,11 @@ pub fn run(start_args: CoreStart) -> Result<(), String> {
     let mut ring = EpollRing::new(SETUP).map_err(|error| {
         format!("cannot create the core's epoll instance: {error}; raise the limit of open files (ulimit -n)")
     })?;
-    let environment = start_args.common.environment;
-    if environment.is_simulated() {
-        ring.sleep_with(Box::new(move |epoll, time| {
-            _ = environment.poll(&mut [PollFd::new(&epoll, PollFlags::IN)], time)
-        }));
-    }
-    if start_args.common.storage.is_some() {
-        for _ in 0..FILE_WORKERS {
-            start(ring.file_worker())?;
-        }
+    let has_files = start_args.common.storage.is_some();
+    match start_args.common.environment.simulation() {
+        None if has_files => (0..FILE_WORKERS).try_for_each(|_| start(ring.file_worker()))?,
+        None => {}
+        Some(simulation) => simulate(simulation, &mut ring, has_files),
     }
     let refusal = start_args.common.uring_error.clone();
     let kernel = rustix::system::uname().release().to_string_lossy().into_owned();
@@ -59,4 +56,20 @@ fn start(worker: FileWorker) -> Result<(), String> {
     thread.map(drop).map_err(|error| {
         format!("cannot start a thread for the SSD: {error}; raise the limit of processes (ulimit -u)")
     })
+}
+
+/// Makes the ring and its file workers wait in simulated time.
+fn simulate(simulation: &'static dyn Simulation, ring: &mut EpollRing, has_files: bool) {
+    ring.sleep_with(Box::new(|epoll, time| simulation.wait_for_epoll(epoll, time)));
+    for worker in (0..SIMULATED_FILE_WORKERS).filter(|_| has_files).map(|_| ring.file_worker()) {
+        let run = move || {
+            while !worker.has_ended() {
+                simulation.wait(FOREVER, &mut || worker.has_job() || worker.has_ended());
+                // The files are preallocated, so a full disk fails no write.
+                let _ = simulation.await_disk(false);
+                worker.run_one();
+            }
+        };
+        simulation.spawn("pinion-files", Box::new(run));
+    }
 }

@@ -112,23 +112,38 @@ pub struct FileWorker(Arc<Shared>);
 impl FileWorker {
     /// Runs on the calling thread until the ring is dropped.
     pub fn run(self) {
-        while let Some(job) = self.next() {
-            let completion = job.run();
-            let mut state = self.0.lock();
-            state.working -= 1;
-            state.done.push(completion);
-            drop(state);
-            self.0.to_ring.notify_all();
-            wake(RingHandle(self.0.event_fd.as_raw_fd()));
-        }
+        let is_idle = |state: &mut State| state.waiting.is_empty() && !state.is_shutting_down;
+        let wait = || self.0.to_workers.wait_while(self.0.lock(), is_idle).unwrap_or_else(PoisonError::into_inner);
+        while self.run_next(wait()) {}
     }
 
-    fn next(&self) -> Option<Job> {
-        let is_idle = |state: &mut State| state.waiting.is_empty() && !state.is_shutting_down;
-        let state = self.0.to_workers.wait_while(self.0.lock(), is_idle);
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
-        let job = state.waiting.pop_front()?;
+    /// Performs the oldest job if there is one, for a caller that does its own waiting.
+    pub fn run_one(&self) {
+        self.run_next(self.0.lock());
+    }
+
+    /// True if a job waits for a worker.
+    pub fn has_job(&self) -> bool {
+        !self.0.lock().waiting.is_empty()
+    }
+
+    /// True once the ring is dropped.
+    pub fn has_ended(&self) -> bool {
+        self.0.lock().is_shutting_down
+    }
+
+    /// Returns false if there is no job.
+    fn run_next(&self, mut state: MutexGuard<'_, State>) -> bool {
+        let Some(job) = state.waiting.pop_front() else { return false };
         state.working += 1;
-        Some(job)
+        drop(state);
+        let completion = job.run();
+        let mut state = self.0.lock();
+        state.working -= 1;
+        state.done.push(completion);
+        drop(state);
+        self.0.to_ring.notify_all();
+        wake(RingHandle(self.0.event_fd.as_raw_fd()));
+        true
     }
 }
