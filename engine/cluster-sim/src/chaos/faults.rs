@@ -187,7 +187,11 @@ impl Fault {
         }
         match self.kind {
             Kind::Network(..) => kernel::heal_links(member.host),
-            Kind::SlowReads(_) => member.host.with(|host| host.read_time = Duration::ZERO),
+            Kind::SlowReads(time) => {
+                member.host.with(|host| host.read_time = Duration::ZERO);
+                // The SSD tier has misses until the reads in flight have ended.
+                sleep(if cluster.settings.has_ssd { time } else { Duration::ZERO });
+            }
             Kind::SlowSyncs(_) => member.host.with(|host| host.sync_time = sync_time),
             Kind::FullDisk => member.host.with(|host| host.is_full = false),
             Kind::ClockJump(ms) => member.host.with(|host| host.wall_offset_ms -= ms),
