@@ -166,6 +166,11 @@ impl Episode<'_> {
         }
         let refusal = self.history.refusals.iter().rfind(|it| (it.0, it.1) == (tag, shard[0])).map(|it| &it.2);
         if !shard.contains(&failed) {
+            // A leader whose heartbeats still arrive is replaced only after the leases have expired.
+            let is_slow = |it: &Fault| {
+                matches!(it.kind, Kind::Network(..)) && it.kind.delay() >= Some(self.cluster.shortest_lease() * 4 / 10)
+            };
+            (self.before.leader != Some(failed) || !self.faults.iter().any(is_slow)).then_some(())?;
             return Some(self.finding(
                 Property::IsolatesFaults,
                 shard[0],
@@ -211,6 +216,11 @@ impl Episode<'_> {
         }
         // A failover during the transfer of an SSD tier loses the remaining items, and reports that.
         if write.is_demoted && failovers.iter().any(|it| it.loss.whole_until_ms == 0) {
+            return None;
+        }
+        // So does a fetch from a replica if a further fault ends it early, with a warning.
+        let has_warned = || self.cluster.server(write.node).log().contains("before all its SSD items arrived");
+        if write.is_demoted && self.faults.iter().any(|fault| fault.node != write.node) && has_warned() {
             return None;
         }
         let running = write.holders.iter().filter(|(_, process)| process.is_alive());
