@@ -2,8 +2,10 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use cluster_sim::{directory, wait_until};
+use cluster_sim::kernel::{self, HostId};
+use cluster_sim::{Server, directory, wait_until};
 use testkit::{query, run};
 
 use crate::members::{Member, free_port, join, simulated, standalone, wait_for_voters};
@@ -137,5 +139,21 @@ fn seeds_that_see_each_other_in_pairs_become_one_cluster() {
         let second = start_apart([2, 3]);
         first.iter_mut().for_each(Member::start_again);
         wait_for_nodes(first.iter().chain(&second), 4);
+    });
+}
+
+#[test]
+fn a_node_that_pauses_at_any_moment_of_its_first_start_joins_afterwards() {
+    simulated(|| {
+        let first = Member::start();
+        assert_eq!(first.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+        for (count, after_us) in (2..).zip([500, 1000, 1500, 2000, 3000]) {
+            let (port, seeds) = (free_port(), format!("--cluster-seeds=127.0.0.1:{}", first.server.port));
+            let server = Server::spawn(HostId::add(), port, &directory(), &["--cluster-enabled=yes", &seeds]);
+            let due = kernel::now() + Duration::from_micros(after_us);
+            wait_until("the pause is due", || kernel::now() >= due);
+            server.process.stall("", Duration::from_secs(12));
+            wait_for_nodes([&first], count);
+        }
     });
 }

@@ -83,6 +83,8 @@ struct NodeState {
     reported_at: Duration,
     /// When the node last worked as a primary; `None` if this leader has not seen it do so.
     served_until: Option<Duration>,
+    /// Until when its reports may be those that the network has held back during its latest silence.
+    backlog_until: Duration,
     /// For a primary that has restarted, when it had loaded its files. Otherwise the same as `reported_at`.
     waiting_since: Duration,
     /// When the node was last granted a lease, on the leader's clock.
@@ -243,11 +245,17 @@ impl Supervisor {
         let lagging = before.filter(|_| report.epoch < view.epoch());
         let waiting = before.filter(|it| it.report.stale_for.or(report.stale_for).is_none() && !it.report.is_loading);
         let before = before.unwrap_or_default();
+        let ends_silence = now >= before.reported_at + self.timing.suspect_after();
+        let backlog_until = match ends_silence && before.served_until == Some(before.reported_at) {
+            true => now + self.timing.report_every() * 3,
+            false => before.backlog_until,
+        };
         let state = NodeState {
             report,
+            backlog_until,
             reported_at: now,
             served_until: match report.stall {
-                _ if report.stale_for.is_none() => before.served_until,
+                _ if report.stale_for.is_none() || now < backlog_until => before.served_until,
                 Some(Stall::Disk(time) | Stall::Thread(time)) => Some(now.saturating_sub(time)),
                 None => Some(now),
             },

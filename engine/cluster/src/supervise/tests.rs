@@ -431,3 +431,20 @@ fn a_node_keeps_its_lease_while_it_lags_by_one_report() {
         assert_eq!(!grant.lease.is_zero(), is_granted, "{applied} of {newest}");
     }
 }
+
+#[test]
+fn reports_that_were_held_back_do_not_make_the_replicas_look_stale() {
+    let mut scene = Scene::new();
+    scene.pass(12, &[1, 2, 3, 4].map(|number| (number, at(50, Some(0)))));
+    let replicas =
+        |tenths: u32| [2, 3, 4].map(|it| (it, Report { stale_for: Some(TENTH * tenths), ..at(50, Some(0)) }));
+    (3..13).for_each(|tenths| assert_eq!(scene.pass(1, &replicas(tenths)), None));
+    scene.pass(1, &[(1, at(50, Some(0)))]);
+    let mut halted =
+        (14..28).map(|tenths| replicas(tenths).map(|(it, report)| (it, Report { has_halted: true, ..report })));
+    assert!(halted.any(|reports| {
+        scene.now += TENTH;
+        reports.into_iter().for_each(|(number, report)| _ = scene.on_report(number, report));
+        matches!(scene.rules.decide(&scene.view, scene.now), Some(Change::Failover { .. }))
+    }));
+}

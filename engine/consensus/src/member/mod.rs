@@ -505,13 +505,19 @@ impl Member {
             // The log has the view, but it was not applied before the restart.
             return Ok(());
         }
-        self.found(log.restore).await
+        loop {
+            match self.found(log.restore.clone()).await {
+                // The only voter is late only if its process or its disk has paused.
+                Err(Error::Unavailable(_)) => {}
+                outcome => return outcome.map_err(|error| self.find_fault().unwrap_or(error)),
+            }
+        }
     }
 
     /// Commits the first view of a new log, as its only voter.
     async fn found(&self, restore: Option<wire::State>) -> Result<(), Error> {
         let current = self.require_current()?;
-        let applied = current.raft.wait(Some(self.within(CHANGE_TIMEOUT)));
+        let applied = current.raft.wait(None);
         let is_leading = |it: &openraft::RaftMetrics<Types>| {
             it.state.is_leader() && it.last_applied.is_some_and(|last| last.leader_id.term == it.current_term)
         };

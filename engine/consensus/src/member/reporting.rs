@@ -105,7 +105,7 @@ impl Member {
     }
 
     /// Returns a fatal condition, if there is one. This node must then stop requesting leases.
-    fn find_fault(&self) -> Option<Error> {
+    pub(super) fn find_fault(&self) -> Option<Error> {
         if self.is_duplicate() {
             return Some(Error::Duplicate(self.0.plan.own, self.0.plan.path.clone()));
         }

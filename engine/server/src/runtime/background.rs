@@ -137,7 +137,7 @@ impl BackgroundThreads {
         live: &LiveSettings,
         files: &DataFiles,
         (plan, node_files): (LoadPlan, Option<NodeFiles>),
-        inboxes: Vec<Inbox>,
+        receivers: Vec<Inbox>,
     ) -> Result<(BackgroundThreads, Vec<CoreChannels>), String> {
         let (core_count, environment, event_loop) = (common.cpus.len(), common.environment, environment::event_loop()?);
         let control = Control { environment, handle: event_loop.handle().clone() };
@@ -152,16 +152,9 @@ impl BackgroundThreads {
         let open = |(clustering, files)| open_consensus(common, &control, clustering, files, live, &senders[0]);
         let orders = common.clustering.clone().zip(node_files).map(open).transpose()?;
         let log = manifest.map(|manifest| open_log(environment, manifest, &settings)).transpose()?;
-        let (saves, has_ended) = (common.saves.clone(), has_ended(common));
-        let cluster = common.timed_cluster();
-        let links = primary::PropagatorInputs {
-            inboxes: senders.clone(),
-            saves,
-            log,
-            cluster,
-            report_fatal: print_error,
-            has_ended,
-        };
+        let (saves, has_ended, cluster) = (common.saves.clone(), has_ended(common), common.timed_cluster());
+        let (inboxes, report_fatal) = (senders.clone(), print_error);
+        let links = primary::PropagatorInputs { inboxes, saves, log, cluster, report_fatal, has_ended };
         let primary::PropagatorParts { propagator, core_senders, control_sender, snapshot_channels } =
             primary::create_propagator(common.primary_role.clone(), live.clone(), links)?;
         let transfer = Box::new(primary::SnapshotSender::new(snapshot_channels, live.clone(), core_count));
@@ -173,7 +166,7 @@ impl BackgroundThreads {
         if let Some(orders) = orders.clone() {
             start_cluster_tasks(common, &control, &dialer, orders, (control_sender, &senders[0]), tasks);
         }
-        let ends = outlets.into_iter().zip(core_senders).zip(inboxes);
+        let ends = outlets.into_iter().zip(core_senders).zip(receivers);
         let (is_possible, joining) = (can_adopt_sockets(&live.settings()), Arc::default());
         let channels = ends.zip(&senders).map(|(((snapshot_sink, replication_sink), (receiver, doorbell)), sender)| {
             let (orders, tasks, dialer) = (orders.clone(), task.clone(), dialer.clone());
