@@ -170,7 +170,9 @@ impl Episode<'_> {
             let is_slow = |it: &Fault| {
                 matches!(it.kind, Kind::Network(..)) && it.kind.delay() >= Some(self.cluster.shortest_lease() * 4 / 10)
             };
-            (self.before.leader != Some(failed) || !self.faults.iter().any(is_slow)).then_some(())?;
+            // So is one whose timeout is much shorter than that of the voters.
+            let is_hasty = self.cluster.shortest_lease() * 2 < self.cluster.settings.lease;
+            (self.before.leader != Some(failed) || !is_hasty && !self.faults.iter().any(is_slow)).then_some(())?;
             return Some(self.finding(
                 Property::IsolatesFaults,
                 shard[0],

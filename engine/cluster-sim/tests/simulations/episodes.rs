@@ -191,21 +191,31 @@ fn a_replica_that_lags_resumes_from_the_backlog_of_the_promoted_one() {
 fn a_leader_or_primary_whose_links_are_too_slow_for_leases_is_replaced() {
     simulated(|| {
         let cluster = one_shard(Settings::default());
-        for is_leader in [true, false] {
-            pass(&cluster, &[(primary(&cluster, is_leader), Kind::Network(LinkFault::Delay(ms(380)), 100), 0, 9000)]);
-        }
+        let slow = Kind::Network(LinkFault::Delay(ms(420)), 100);
+        let node = primary(&cluster, false);
+        pass(&cluster, &[(node, slow, 0, 9000)]);
+        assert_ne!(cluster.survey().shards[0][0], node);
+        primary(&cluster, false);
+        let leader = cluster.survey().leader.unwrap();
+        pass(&cluster, &[(leader, slow, 0, 9000)]);
+        cluster.server(leader).log_line("steps down as the Raft leader");
     });
 }
 
 #[test]
 fn a_stuck_primary_and_its_replicas_resume_without_a_full_sync() {
     simulated(|| {
-        let cluster = one_shard(Settings { persistence: "--appendonly=yes", ..Settings::default() });
-        let (node, logs) = (primary(&cluster, false), || [0, 1, 2].map(|node| cluster.server(node).log()).concat());
-        let before = logs().matches("full sync started").count();
-        pass(&cluster, &[(node, Kind::HungDisk, 0, 5000)]);
-        assert_ne!(cluster.survey().shards[0][0], node);
-        assert_eq!(logs().matches("full sync started").count(), before);
+        let cluster =
+            one_shard(Settings { persistence: "--appendonly=yes --appendfsync=always", ..Settings::default() });
+        let full_syncs = || [0, 1, 2].map(|node| cluster.server(node).log().matches("full sync started").count());
+        let before = full_syncs();
+        for _ in 0..3 {
+            // With the delay, a PING would often be on its way when the replicas halt.
+            let (node, delay) = (primary(&cluster, false), Kind::Network(LinkFault::Delay(ms(60)), 100));
+            pass(&cluster, &[(node, Kind::HungDisk, 0, 4000), (node, delay, 0, 4000)]);
+            assert_ne!(cluster.survey().shards[0][0], node);
+        }
+        assert_eq!(full_syncs(), before);
     });
 }
 

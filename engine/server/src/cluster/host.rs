@@ -217,10 +217,12 @@ impl ServerHost {
         );
     }
 
-    fn promotion(&self, missed: Duration, lacks_ssd_items: bool) -> Promotion {
+    fn promotion(&self, lease: Duration, missed: Duration, lacks_ssd_items: bool) -> Promotion {
         let settings = self.parts.live.settings();
         let factor = settings.cluster_replica_validity_factor;
-        let lag_max = (factor > 0).then(|| settings.lease().saturating_mul(factor) + settings.repl_ping_replica_period);
+        // The leader takes its own timeout to notice a failure, which may be the longer one.
+        let lease = settings.lease().max(lease);
+        let lag_max = (factor > 0).then(|| lease.saturating_mul(factor) + settings.repl_ping_replica_period);
         Promotion {
             is_disabled: settings.is_failover_disabled(),
             priority: settings.replica_priority,
@@ -315,7 +317,7 @@ impl Host for ServerHost {
             Some((at, failover)) => (Some(self.now() - at), failover.loss.at_ms),
             None => (stale_for, whole_until_ms),
         };
-        let promotion = self.promotion(state.missed, link.is_receiving_ssd_items);
+        let promotion = self.promotion(timing.lease, state.missed, link.is_receiving_ssd_items);
         Report { offset, stale_for, has_halted, whole_until_ms, promotion, ..common }
     }
 
