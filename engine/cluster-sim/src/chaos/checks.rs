@@ -185,7 +185,9 @@ impl Episode<'_> {
         // Replicas that lag by a delay are not promoted at once, and the primary's last reports arrive that much later.
         let delay =
             self.faults.iter().filter_map(|it| it.kind.delay().filter(|_| matches!(it.kind, Kind::Network(..))));
-        let outage_max = self.cluster.settings.lease * FAILOVER_LEASES + delay.sum();
+        // A primary that restarts with the best data keeps its role, and may only then fail for another reason.
+        let fails_twice = self.faults.len() > 1 && self.faults.iter().any(|it| it.kind.ends_process());
+        let outage_max = self.cluster.settings.lease * FAILOVER_LEASES * (1 + u32::from(fails_twice)) + delay.sum();
         let is_late = outage > outage_max && !shard[1..].iter().all(is_barred);
         let has_loaded = self.history.refusals.iter().any(|it| it.1 == shard[0] && it.2.contains("oading"));
         let text = format!("no write for {outage:?}{}", if has_loaded { ", with a loading primary" } else { "" });

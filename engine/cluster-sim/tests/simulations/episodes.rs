@@ -203,6 +203,17 @@ fn a_leader_or_primary_whose_links_are_too_slow_for_leases_is_replaced() {
 }
 
 #[test]
+fn a_primary_whose_every_fsync_outlasts_the_timeout_is_replaced() {
+    simulated(|| {
+        let cluster =
+            one_shard(Settings { persistence: "--appendonly=yes --appendfsync=always", ..Settings::default() });
+        let node = primary(&cluster, false);
+        pass(&cluster, &[(node, Kind::SlowSyncs(ms(1400)), 0, 9000)]);
+        assert_ne!(cluster.survey().shards[0][0], node);
+    });
+}
+
+#[test]
 fn a_stuck_primary_and_its_replicas_resume_without_a_full_sync() {
     simulated(|| {
         let cluster =

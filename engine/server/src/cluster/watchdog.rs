@@ -15,6 +15,9 @@ use reactor::{Pulse, Pulses};
 const BUSY_FACTOR: u32 = 30;
 /// A thread that has been quiet for less than this may just be idle.
 const IDLE_PERIOD: Duration = Duration::from_millis(300);
+/// A stall that begins within this many timeouts of the last one is reported for as long after its end. Otherwise a
+/// primary whose every fsync takes a little over the timeout would get a new lease between them.
+const REPEAT_TIMEOUTS: u32 = 2;
 
 /// What the watchdog last saw of a pulse.
 #[derive(Clone, Copy, Default)]
@@ -33,12 +36,14 @@ pub struct Watchdog {
     seen: Vec<Seen>,
     checked_at: Duration,
     is_stalled: bool,
+    /// When something was last stuck, and whether that stall had closely followed another.
+    last_stall: Option<(Duration, bool)>,
 }
 
 impl Watchdog {
     pub fn new(environment: Environment, pulses: Arc<Pulses>) -> Watchdog {
         let seen = vec![Seen::default(); pulses.cores.len() + 2];
-        Watchdog { environment, pulses, seen, checked_at: environment.now(), is_stalled: false }
+        Watchdog { environment, pulses, seen, checked_at: environment.now(), is_stalled: false, last_stall: None }
     }
 
     /// What has been stuck for `timeout`. Call it about once per `period`.
@@ -57,6 +62,12 @@ impl Watchdog {
             }
         }
         let stuck = self.seen.iter().rposition(|seen| seen.stuck_for >= timeout);
+        let recent = self.last_stall.filter(|(at, _)| now < *at + timeout * REPEAT_TIMEOUTS);
+        let is_repeated = recent.is_some_and(|(_, is_repeated)| is_repeated || stuck.is_some() && !self.is_stalled);
+        self.last_stall = if stuck.is_some() { Some((now, is_repeated)) } else { recent };
+        if stuck.is_none() && is_repeated {
+            return Some(Stall::Disk(Duration::ZERO));
+        }
         match (std::mem::replace(&mut self.is_stalled, stuck.is_some()), stuck) {
             (false, Some(at)) => {
                 let what = ["the disk of the append-only file or the snapshots", "the propagation thread", "a core"]
