@@ -281,8 +281,8 @@ with_cache_settings! { define_settings {
     }
 
     "Memory" {
-        /// NUMA policy for a core's items. "prefer" uses the local node and falls back to others when it is full,
-        /// "bind" uses only the local node, and "none" leaves the choice to the kernel.
+        /// NUMA policy for a core's data. "prefer" uses other nodes when the local one has no free pages. "bind" first
+        /// drops the local page cache, and uses others only while a node is almost full. "none" sets no policy.
         numa: NumaPolicy = "prefer" in Choice::<NumaPolicy>::new(), AtStart;
 
         /// Requests transparent huge pages (2 MiB), which reduce TLB misses on large data sets.

@@ -21,6 +21,8 @@ pub mod resp;
 mod scan;
 
 pub use foreign::Foreign;
+pub use parts::Parts;
+pub use payload::Placer;
 pub use reply::{Deferred, Mark, Piece, Reply, Spliced, Version};
 pub use request::{Arg, ArgBuffer, LARGE_BULK_MIN, Request};
 pub use scan::scan_request;

@@ -89,7 +89,7 @@ impl Parts {
     }
 
     /// Number of whole arguments.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.parts.len()
     }
 
@@ -118,6 +118,13 @@ impl Parts {
             start = end;
             small
         })
+    }
+
+    /// The last whole argument, if it is small.
+    pub fn last_small(&self) -> Option<&[u8]> {
+        let (last, before) = self.parts.split_last().filter(|(last, _)| last.0 & LARGE == 0)?;
+        let start = before.iter().rev().find(|part| part.0 & LARGE == 0).map_or(0, |part| part.0);
+        Some(&self.small[start as usize..last.0 as usize])
     }
 
     /// Forgets all arguments; keeps small allocations.

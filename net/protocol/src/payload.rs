@@ -20,6 +20,9 @@ use bytes::{Bytes, BytesMut};
 
 use crate::parts::Parts;
 
+/// Decides where a large argument is allocated. It gets the arguments before that one, and must call the function.
+pub type Placer<'a> = &'a dyn Fn(&Parts, &mut dyn FnMut());
+
 /// The argument being received.
 #[derive(Debug, Default)]
 pub struct Payload {
@@ -56,8 +59,10 @@ impl Payload {
 
     /// Expects `len` bytes of a large argument. False if there is no memory for them.
     #[must_use]
-    pub fn begin_large(&mut self, len: usize) -> bool {
-        let Some(buffer) = reserve(len) else { return false };
+    pub fn begin_large(&mut self, len: usize, parts: &Parts, placer: Placer<'_>) -> bool {
+        let mut buffer = None;
+        placer(parts, &mut || buffer = reserve(len));
+        let Some(buffer) = buffer else { return false };
         self.filling = buffer;
         self.place = Destination::Large { len };
         true

@@ -48,7 +48,7 @@ pub use memory::{
     Growth, HUGE_LIMIT_BYTES_MIN, Handover, LIMIT_BYTES_MIN, LargeValues, Memory, MemoryBudget, MemoryOptions, NoRoom,
     Statistics, Usage,
 };
-pub use raw::{ArenaMappings, Prefault, prefetch};
+pub use raw::{Prefault, Territories, Territory, Visit, prefetch};
 pub use reclaim::{defragment, evicting_at_most, maintain_room, make_room, make_room_to_retry, sweep};
 pub use store::{
     Budget, Cause, CompressionStats, Due, Footprint, Item, LagHistogram, ObjectCell, Probe, Put, RemovedItem, Store,

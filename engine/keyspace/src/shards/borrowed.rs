@@ -10,6 +10,7 @@
 use std::ops::{Deref, DerefMut};
 
 use item::{Key, Keyspace};
+use l1::Visit;
 
 use super::{Shard, Shards};
 use crate::cores::{CoreId, CoreSet};
@@ -92,6 +93,12 @@ impl Shards {
     #[inline]
     pub fn is_borrowing(&self) -> bool {
         !self.borrowed.is_empty()
+    }
+
+    /// Makes this thread allocate on the NUMA node of the core that owns `slot`, until the result is dropped.
+    #[inline(never)]
+    pub fn visit_owner(&self, slot: u16) -> Option<Visit> {
+        self.memory.numa_territory().map(|territory| territory.visit(self.owner(slot).index()))
     }
 
     /// True if the data of all cores is here.

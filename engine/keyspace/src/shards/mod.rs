@@ -491,6 +491,7 @@ impl Shards {
             return self.apply(&change);
         }
         let slot = change.key().place.slot;
+        let _visit = if self.is_borrowing() { self.visit_owner(slot) } else { None };
         self.holder_mut(slot).memory.pin(change.key());
         let has_changed = self.apply(&change)?;
         if has_changed && !self.holder(slot).memory.has_room() {

@@ -13,6 +13,7 @@ mod glommio;
 pub mod listen;
 pub mod node;
 pub mod numa;
+mod numa_room;
 mod placement;
 pub mod process;
 mod realtime;

@@ -24,7 +24,7 @@ use crate::runtime::admin_thread::{AdminThread, HostStats};
 use crate::runtime::background::{self, BackgroundThreads};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::worker::CoreStart;
-use crate::runtime::{epoll, placement, realtime, start, uring};
+use crate::runtime::{epoll, numa, placement, realtime, start, uring};
 
 /// A running server.
 pub struct Node {
@@ -37,7 +37,8 @@ pub struct Node {
     background: BackgroundThreads,
     /// Why not all cores have started.
     started: Result<(), String>,
-    _priority_thread: Option<Sender<()>>,
+    /// The threads for `realtime-priority` and `numa bind`, which end with these.
+    _guards: [Option<Sender<()>>; 2],
     /// Wakes the cores after each notification, such as that of changed settings.
     _watcher: Option<Arc<Waker>>,
 }
@@ -72,7 +73,8 @@ impl Node {
         let pages_listener = http::listen(&loaded.settings)?;
         // Arc: shared by all threads. A core reads it with each sweep, never per request.
         let stats = Arc::new(HostStats::new(cpus.len()));
-        let _priority_thread = realtime::start(loaded.settings.realtime_priority, &stats)?;
+        let (territories, numa_thread) = numa::place(environment, &cpus, loaded.settings.numa)?;
+        let _guards = [realtime::start(loaded.settings.realtime_priority, &stats)?, numa_thread];
         let (hand_over, prefault) = mpsc::channel();
         let (senders, inboxes) = background::open_inboxes(cpus.len(), &loaded.settings)?;
         let files = DataFiles::open(environment, &loaded.settings)?;
@@ -88,7 +90,8 @@ impl Node {
         origin_thread.follow_cluster(common.clustering.clone(), common.clock.clone());
         let http_address = pages_listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let (sender, samples) = cache::sample::sample_queue();
-        let common = SharedState { http_address, samples: Some(sender), inboxes: senders.into(), ..common };
+        let common =
+            SharedState { territories, http_address, samples: Some(sender), inboxes: senders.into(), ..common };
         let (clock, doorbells) = (common.clock.clone(), Waker::from(Arc::new(Doorbells(Arc::clone(&common.inboxes)))));
         // The cores of a cluster node sweep every 100 ms anyway.
         let _watcher = common.clustering.is_none().then(|| environment.watch(doorbells.clone()));
@@ -119,7 +122,7 @@ impl Node {
         });
         let (cores, started) = start_cores(start_args, run, &common);
         let origin_thread = Arc::new(Mutex::new(origin_thread));
-        Ok((Node { common, live, stats, cores, origin_thread, background, started, _priority_thread, _watcher }, admin))
+        Ok((Node { common, live, stats, cores, origin_thread, background, started, _guards, _watcher }, admin))
     }
 
     /// Waits until all threads have stopped.

@@ -1,7 +1,7 @@
 //! NUMA placement: finds each core's node, and measures where its memory really is.
 //!
 //! ```text
-//! /sys/devices/system/node --NumaNodes--> the node of a core's CPU --> its arena is bound to that node
+//! /sys/devices/system/node --NumaNodes--> the node of a core's CPU --> its territory is bound to that node
 //! /proc/self/numa_maps, smaps --PageSurvey--> local, remote and huge-page bytes: INFO numa
 //! ```
 //!
@@ -16,11 +16,14 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 
-use cache::{ArenaMappings, Placement};
-use environment::monotonic_ns;
+use cache::{Placement, Territories};
+use environment::{Environment, monotonic_ns};
 use rustix::time::{ClockId, clock_gettime};
-use settings::{ReadText, cpus_of, cpus_text};
+use settings::{NumaPolicy, ReadText, cpus_of, cpus_text};
+
+use crate::runtime::numa_room;
 
 /// The pause between surveys is this multiple of the last one's CPU time, and at least `PAUSE_NS_MIN`.
 const PAUSE_FACTOR: u64 = 200;
@@ -31,6 +34,27 @@ const CHANGE_BYTES_MIN: u64 = 512 * 1024;
 /// Bytes per read from /proc, less than the text for one mapping. The kernel locks the memory map until it has filled
 /// the buffer, so with 8 KiB it would walk all cores' memory under one lock.
 const PIECE_BYTES: usize = 64;
+
+/// Creates the territories of cores on `cpus`. With `numa bind` on several nodes, it also starts the thread that
+/// watches their room, which ends with the sender.
+///
+/// # Errors
+/// That thread cannot be created.
+pub fn place(
+    environment: Environment,
+    cpus: &[Option<usize>],
+    policy: NumaPolicy,
+) -> Result<(Option<&'static Territories>, Option<Sender<()>>), String> {
+    if environment.is_simulated() {
+        return Ok((None, None));
+    }
+    let host = NumaNodes::read(&|path| std::fs::read_to_string(path).ok());
+    let nodes = Vec::from_iter(cpus.iter().map(|cpu| host.of((*cpu)?)));
+    let territories = Territories::new(&nodes, policy != NumaPolicy::None, policy == NumaPolicy::Bind);
+    let used = Vec::from_iter(BTreeSet::from_iter(nodes.into_iter().flatten()));
+    let is_watched = policy == NumaPolicy::Bind && host.0.len() > 1;
+    Ok((Some(territories), is_watched.then(|| numa_room::start(territories, used)).transpose()?))
+}
 
 /// The CPUs of each NUMA node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,19 +102,19 @@ impl NumaNodes {
     }
 }
 
-/// The location of a core's memory. The core sets its address range once, and the admin thread updates the counts.
+/// The location of a core's memory. The core sets its node once, and the admin thread updates the counts.
 #[derive(Debug, Default)]
 pub struct CoreMemory {
-    location: OnceLock<(ArenaMappings, Option<usize>)>,
+    location: OnceLock<(&'static Territories, Option<usize>)>,
     local_bytes: AtomicU64,
     remote_bytes: AtomicU64,
     huge_bytes: AtomicU64,
 }
 
 impl CoreMemory {
-    /// Records the core's address range and the node of its CPU.
-    pub fn begin(&self, territory: ArenaMappings, node: Option<usize>) {
-        self.location.get_or_init(|| (territory, node));
+    /// Records the node of the core's CPU, and where to look up its addresses.
+    pub fn begin(&self, territories: &'static Territories, node: Option<usize>) {
+        self.location.get_or_init(|| (territories, node));
     }
 
     /// The placement for INFO, for a core pinned to `cpu`.
@@ -139,9 +163,8 @@ fn survey(cores: &[&CoreMemory]) {
     let reader = |file| BufReader::with_capacity(PIECE_BYTES, file);
     let lines = |path: &str| File::open(path).map(|file| reader(file).lines().map_while(Result::ok));
     let mut found = vec![Placement::default(); cores.len()];
-    let core_of = |address: usize| {
-        cores.iter().position(|memory| memory.location.get().is_some_and(|(territory, _)| territory.contains(address)))
-    };
+    let Some((territories, _)) = cores.iter().find_map(|memory| memory.location.get()) else { return };
+    let core_of = |address: usize| territories.core_at(address);
     for line in lines("/proc/self/numa_maps").into_iter().flatten() {
         if let Some(address) = start_of(&line)
             && let Some(core) = core_of(address)

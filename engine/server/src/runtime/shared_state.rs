@@ -7,7 +7,7 @@ use cache::sample::SampleSender;
 use cache::successors::Successors;
 use cache::{
     Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
-    ScriptCache,
+    ScriptCache, Territories,
 };
 use durability::replication::TimedCluster;
 use durability::ssd::Storage;
@@ -17,7 +17,6 @@ use settings::Settings;
 
 use crate::admin::event_log::IncidentQueue;
 use crate::runtime::barrier::StartupBarrier;
-use crate::runtime::numa::NumaNodes;
 use crate::runtime::shutdown::Shutdown;
 
 /// Handles to the shared state. Requests never touch it.
@@ -59,8 +58,8 @@ pub struct SharedState {
     pub cpus: Arc<[Option<usize>]>,
     /// The address of the HTTP server, if it is listening.
     pub http_address: Option<std::net::SocketAddr>,
-    /// The host's NUMA nodes.
-    pub nodes: Arc<NumaNodes>,
+    /// Where each core's memory is. `None` in the simulator.
+    pub territories: Option<&'static Territories>,
     /// Divides `maxmemory` between the cores.
     pub memory_budget: MemoryBudget,
     /// Scripts and functions.
@@ -138,7 +137,7 @@ impl SharedState {
             incidents: IncidentQueue::default(),
             cpus: cpus.into(),
             http_address: None,
-            nodes: Arc::new(NumaNodes::read(&|path| std::fs::read_to_string(path).ok())),
+            territories: None,
             script_cache: ScriptCache::default(),
             saves,
             replica_role,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
-use cache::{Cache, CacheOptions, CoreId, Prefault};
+use cache::{Cache, CacheOptions, CoreId, Prefault, Territory};
 use core_affinity::CoreId as CpuId;
 use l2::Tier;
 use reactor::{BURST_US, Clock, Core, Disk, DiskLimits, HostClock, LateTicks, Mesh, MeshPort, QueueLimit};
@@ -127,11 +127,12 @@ impl Worker {
             ..
         } = start_args;
         let mut clock = common.clock.clone();
+        common.territories.into_iter().for_each(|all| reactor::heap::settle_in(all.of(number)));
         let mut cache = new_cache(number, &common, &live, facts.memory_bytes)?;
-        let cpu = common.cpus[number];
-        let numa_node = cpu.and_then(|cpu| common.nodes.of(cpu));
-        bind_memory(&mut cache, numa_node, live.settings().numa)?;
-        stats.cores[number].memory.begin(cache.shards.memory().mappings(), numa_node);
+        if let Some(all) = common.territories {
+            bind_memory(&mut cache, all.of(number), live.settings().numa)?;
+            stats.cores[number].memory.begin(all, all.of(number).node());
+        }
         cache.shards.memory().prefault().into_iter().for_each(|prefault| _ = hand_over.send(prefault));
         cache.shards.raise_cas(0, clock.now().unix_ms);
         if common.storage.is_some() {
@@ -231,9 +232,9 @@ fn new_cache(
 }
 
 /// Binds a core's arena to its NUMA node.
-fn bind_memory(cache: &mut Cache, numa_node: Option<usize>, policy: NumaPolicy) -> Result<(), String> {
-    let Some(numa_node) = numa_node.filter(|_| policy != NumaPolicy::None) else { return Ok(()) };
-    match cache.shards.memory_mut().bind_to_node(numa_node, policy == NumaPolicy::Bind) {
+fn bind_memory(cache: &mut Cache, territory: Territory, policy: NumaPolicy) -> Result<(), String> {
+    let numa_node = territory.node().unwrap_or(0);
+    match cache.shards.memory_mut().set_territory(territory) {
         Err(error) if policy == NumaPolicy::Bind => Err(format!(
             "--numa: cannot bind memory to node {numa_node}: {error}; allow mbind in this container, \
              or use --numa prefer"

@@ -28,7 +28,7 @@ use super::line::{self, ValueCheck};
 use super::{Fault, LINE_BYTES_MAX, Limits, Unreadable};
 use crate::assembly::{Fed, FedState};
 use crate::parts::{Parts, SMALL_BYTES_MAX};
-use crate::payload::Payload;
+use crate::payload::{Payload, Placer};
 use crate::{Arg, ArgBuffer, Foreign, Request};
 
 /// The bytes that terminate a value.
@@ -79,10 +79,18 @@ impl Assembler {
     /// # Errors
     /// Nothing more can be read: the connection is closed.
     pub fn feed(&mut self, input: &[u8], limits: &Limits) -> Result<Fed, Unreadable> {
+        self.feed_placed(input, limits, &|_, allocate| allocate())
+    }
+
+    /// Like `feed`, but `placer` decides where large arguments are allocated.
+    ///
+    /// # Errors
+    /// As for `feed`.
+    pub fn feed_placed(&mut self, input: &[u8], limits: &Limits, placer: Placer<'_>) -> Result<Fed, Unreadable> {
         assert!(!self.is_complete(), "a complete request is cleared before the next");
         let mut consumed = 0;
         while consumed < input.len() {
-            consumed += self.step(&input[consumed..], limits)?;
+            consumed += self.step(&input[consumed..], limits, placer)?;
             if self.is_complete() {
                 return Ok(Fed { consumed, state: FedState::Complete });
             }
@@ -150,15 +158,15 @@ impl Assembler {
     }
 
     /// Advances by one state, consuming at least one byte of the non-empty `input`.
-    fn step(&mut self, input: &[u8], limits: &Limits) -> Result<usize, Unreadable> {
+    fn step(&mut self, input: &[u8], limits: &Limits, placer: Placer<'_>) -> Result<usize, Unreadable> {
         match self.state {
             State::Idle => match Foreign::of(input[0]) {
-                Some(Foreign::BinaryMemcache) => self.head(input, limits),
+                Some(Foreign::BinaryMemcache) => self.head(input, limits, placer),
                 Some(foreign) => Err(Unreadable::Foreign(foreign)),
-                None => self.line(input, limits),
+                None => self.line(input, limits, placer),
             },
-            State::Line => self.line(input, limits),
-            State::Head => self.head(input, limits),
+            State::Line => self.line(input, limits, placer),
+            State::Head => self.head(input, limits, placer),
             State::Value => {
                 let taken = self.payload.feed(input, &mut self.parts);
                 self.end_value_if_whole();
@@ -181,7 +189,7 @@ impl Assembler {
     }
 
     /// Takes bytes of a binary request, up to its value.
-    fn head(&mut self, input: &[u8], limits: &Limits) -> Result<usize, Unreadable> {
+    fn head(&mut self, input: &[u8], limits: &Limits, placer: Placer<'_>) -> Result<usize, Unreadable> {
         (self.state, self.is_binary) = (State::Head, true);
         let known = self.parts.small().first_chunk().and_then(binary::lengths);
         let taken = input.len().min(known.map_or(HEADER_BYTES, |[head, key, _]| head + key) - self.parts.small_bytes());
@@ -190,13 +198,13 @@ impl Assembler {
         let [head, key, value] = binary::lengths(header).ok_or(Unreadable::Packet(binary::Header::read(header)))?;
         if self.parts.small_bytes() == head + key {
             self.parts.split_line(|_, end_word| [head, head + key].map(end_word));
-            self.expect_value(key, value, limits);
+            self.expect_value(key, value, limits, placer);
         }
         Ok(taken)
     }
 
     /// Takes bytes of the line.
-    fn line(&mut self, input: &[u8], limits: &Limits) -> Result<usize, Unreadable> {
+    fn line(&mut self, input: &[u8], limits: &Limits, placer: Placer<'_>) -> Result<usize, Unreadable> {
         self.state = State::Line;
         let before = self.parts.small_bytes();
         // One byte beyond the limit is enough to reject the line.
@@ -217,35 +225,35 @@ impl Assembler {
         if self.parts.len() > limits.words_max {
             return Err(Unreadable::Keys);
         }
-        self.end_line(limits);
+        self.end_line(limits, placer);
         Ok(text.len() + 1)
     }
 
     /// After a complete line, either finishes the request, starts receiving its value, or rejects the value.
-    fn end_line(&mut self, limits: &Limits) {
+    fn end_line(&mut self, limits: &Limits, placer: Placer<'_>) {
         let Some((key_bytes, len)) = announced(&self.parts) else {
             self.state = State::Complete;
             return;
         };
-        self.expect_value(key_bytes, len, limits);
+        self.expect_value(key_bytes, len, limits, placer);
     }
 
-    fn expect_value(&mut self, key_bytes: usize, len: usize, limits: &Limits) {
+    fn expect_value(&mut self, key_bytes: usize, len: usize, limits: &Limits, placer: Placer<'_>) {
         match line::check_value_size(key_bytes, len, limits) {
             ValueCheck::TooLarge => self.refuse(Fault::TooLarge, len),
             ValueCheck::AuthenticationTooLong => self.refuse(Fault::AuthenticationTooLong, len),
-            ValueCheck::Take => self.begin_value(len, limits),
+            ValueCheck::Take => self.begin_value(len, limits, placer),
         }
     }
 
-    fn begin_value(&mut self, len: usize, limits: &Limits) {
+    fn begin_value(&mut self, len: usize, limits: &Limits, placer: Placer<'_>) {
         let fits = self.parts.stored_bytes() + len <= limits.request_bytes_max;
         let is_placed = if line::is_small(len) {
             // Never reject a small value for lack of room: `parse` does not either, and both must give the same result.
             self.payload.begin_small(len);
             true
         } else {
-            fits && len <= limits.large_bytes_max && self.payload.begin_large(len)
+            fits && len <= limits.large_bytes_max && self.payload.begin_large(len, &self.parts, placer)
         };
         if !is_placed {
             return self.refuse(Fault::NoRoom, len);

@@ -28,7 +28,7 @@ use super::inline;
 use super::{Limits, ProtocolError, UNAUTHENTICATED_ARGS_MAX, UNAUTHENTICATED_BULK_BYTES_MAX};
 use crate::assembly::{Fed, FedState};
 use crate::parts::{Parts, SMALL_BYTES_MAX};
-use crate::payload::Payload;
+use crate::payload::{Payload, Placer};
 use crate::{Arg, ArgBuffer, Foreign, LARGE_BULK_MIN, Request};
 
 /// Builds one request from pieces. Even after `clear` it may keep up to 64 KiB in each of three vectors, so a server
@@ -76,10 +76,18 @@ impl Assembler {
     /// # Errors
     /// The stream is malformed: the caller sends the error and closes the connection.
     pub fn feed(&mut self, input: &[u8], limits: &Limits) -> Result<Fed, ProtocolError> {
+        self.feed_placed(input, limits, &|_, allocate| allocate())
+    }
+
+    /// Like `feed`, but `placer` decides where large arguments are allocated.
+    ///
+    /// # Errors
+    /// As for `feed`.
+    pub fn feed_placed(&mut self, input: &[u8], limits: &Limits, placer: Placer<'_>) -> Result<Fed, ProtocolError> {
         assert!(!self.is_complete(), "a complete request is cleared before the next");
         let mut consumed = 0;
         while consumed < input.len() {
-            consumed += self.step(&input[consumed..], limits)?;
+            consumed += self.step(&input[consumed..], limits, placer)?;
             if self.is_complete() {
                 return Ok(Fed { consumed, state: FedState::Complete });
             }
@@ -150,7 +158,7 @@ impl Assembler {
     }
 
     /// Advances by one state, consuming at least one byte of the non-empty `input`.
-    fn step(&mut self, input: &[u8], limits: &Limits) -> Result<usize, ProtocolError> {
+    fn step(&mut self, input: &[u8], limits: &Limits, placer: Placer<'_>) -> Result<usize, ProtocolError> {
         match &mut self.state {
             State::Idle if input[0] == b'*' => {
                 self.state = State::Count(Line::default());
@@ -174,7 +182,7 @@ impl Assembler {
             State::Bulk => Err(ProtocolError::ExpectedBulk { got: input[0] }),
             State::Length(line) => match line.feed(input) {
                 (taken, Progress::Open) => Ok(taken),
-                (taken, Progress::Number(len)) => self.begin_bulk(len, limits).map(|()| taken),
+                (taken, Progress::Number(len)) => self.begin_bulk(len, limits, placer).map(|()| taken),
                 (_, Progress::Broken) => Err(ProtocolError::BulkLength),
                 (_, Progress::Endless) => Err(ProtocolError::BulkHeader),
             },
@@ -232,7 +240,7 @@ impl Assembler {
         Ok(())
     }
 
-    fn begin_bulk(&mut self, len: i64, limits: &Limits) -> Result<(), ProtocolError> {
+    fn begin_bulk(&mut self, len: i64, limits: &Limits, placer: Placer<'_>) -> Result<(), ProtocolError> {
         let len = usize::try_from(len).map_err(|_| ProtocolError::BulkLength)?;
         if len > limits.bulk_bytes_max {
             return Err(ProtocolError::BulkLength);
@@ -241,21 +249,21 @@ impl Assembler {
             return Err(ProtocolError::BulkUnauthenticated);
         }
         self.missing_args -= 1;
-        self.place(len, limits);
+        self.place(len, limits, placer);
         self.state = State::Payload;
         self.end_payload_if_whole();
         Ok(())
     }
 
     /// Decides where a payload of `len` bytes goes and makes room for it.
-    fn place(&mut self, len: usize, limits: &Limits) {
+    fn place(&mut self, len: usize, limits: &Limits, placer: Placer<'_>) {
         let stored = self.parts.stored_bytes().saturating_add(len);
         let fits = stored <= limits.request_bytes_max.min(SMALL_BYTES_MAX);
         if self.oversized {
             self.payload.begin_skipped(len);
         } else if len < LARGE_BULK_MIN && fits {
             self.payload.begin_small(len);
-        } else if !fits || len > limits.large_bytes_max || !self.payload.begin_large(len) {
+        } else if !fits || len > limits.large_bytes_max || !self.payload.begin_large(len, &self.parts, placer) {
             self.oversized = true;
             self.parts.clear();
             self.payload.begin_skipped(len);

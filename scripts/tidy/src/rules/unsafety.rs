@@ -13,7 +13,7 @@ const PLACES: &[&str] = &[
     // Calls Lua's C code, and reads its values in place.
     "engine/lua/",
     // The allocator reads its settings from a symbol that the program exports.
-    "engine/reactor/src/heap.rs",
+    "engine/reactor/src/heap/",
     // Unmaps clean pages of the executable, and unused pages of stacks.
     "engine/server/src/runtime/startup_pages.rs",
     // Calls zstd's trainer with parameters, which zstd-safe cannot.

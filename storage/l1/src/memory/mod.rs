@@ -60,7 +60,7 @@ use crate::eviction::{Policy, Scope};
 use crate::heap::{Heap, HeapValue};
 use crate::index::SEGMENT_BYTES_MAX;
 use crate::log::ChainId;
-use crate::raw::{Arena, ArenaMappings, Prefault, SegmentMemory};
+use crate::raw::{Arena, Prefault, SegmentMemory, Territory};
 use admission::Operation;
 use cursors::Cursors;
 use defrag::{Defrag, Reading};
@@ -264,17 +264,18 @@ impl Memory {
         self.pool.prefault(self.even_limit() / 16 * 15)
     }
 
-    /// Prefers a NUMA node for the arena's pages, or requires it if `is_bound`.
+    /// Makes the arena part of the core's territory.
     ///
     /// # Errors
     /// The error of `mbind`, which most containers forbid.
-    pub fn bind_to_node(&mut self, node: usize, is_bound: bool) -> io::Result<()> {
-        self.pool.bind_to_node(node, is_bound)
+    pub fn set_territory(&mut self, territory: Territory) -> io::Result<()> {
+        self.pool.set_territory(territory)
     }
 
-    /// The mappings that hold all records.
-    pub fn mappings(&self) -> ArenaMappings {
-        self.pool.mappings()
+    /// The core's territory, if the cores are on several NUMA nodes.
+    #[inline]
+    pub fn numa_territory(&self) -> Option<Territory> {
+        self.pool.territory().filter(|territory| territory.spans_nodes())
     }
 
     /// Sets the limit of the whole process. Any excess is evicted gradually by later calls of `maintain_room`.

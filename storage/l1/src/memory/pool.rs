@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use crate::raw::{Arena, ArenaMappings, Prefault, SegmentMemory};
+use crate::raw::{Arena, Prefault, SegmentMemory, Territory};
 
 pub(super) struct Pool {
     pub(super) arena: Arena,
@@ -40,14 +40,14 @@ impl Pool {
         self.arena.prefault(usize::try_from(limit_bytes).unwrap_or(usize::MAX))
     }
 
-    /// See [`Arena::bind_to_node`].
-    pub(super) fn bind_to_node(&mut self, node: usize, is_bound: bool) -> io::Result<()> {
-        self.arena.bind_to_node(node, is_bound)
+    /// See [`Arena::set_territory`].
+    pub(super) fn set_territory(&mut self, territory: Territory) -> io::Result<()> {
+        self.arena.set_territory(territory)
     }
 
-    /// See [`Arena::mappings`].
-    pub(super) fn mappings(&self) -> ArenaMappings {
-        self.arena.mappings()
+    #[inline]
+    pub(super) fn territory(&self) -> Option<Territory> {
+        self.arena.territory()
     }
 
     /// Once the OS has refused a mapping, the most record segments this pool can hold; `None` until then.

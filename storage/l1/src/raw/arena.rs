@@ -9,18 +9,16 @@
 //! - The pages of a segment are zero until written, and again after [`SegmentMemory::discard`].
 
 use std::io;
-use std::ops::{Deref, DerefMut, Range};
+use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memmap2::{Advice, UncheckedAdvice};
 
-use super::extent::{ArenaMappings, Extent, HUGE_PAGE_BYTES, PAGE_BYTES_MAX};
+use super::extent::{Extent, HUGE_PAGE_BYTES, PAGE_BYTES_MAX};
 use super::prefault::Prefault;
-
-/// The maximum number of NUMA nodes that the kernel supports.
-const NODES_MAX: usize = 1024;
+use super::territory::Territory;
 
 /// The first segments have small pages. A new cache opens them all at once, before any huge page could be prefaulted.
 pub(super) const SMALL_PAGES_BYTES: usize = 6 * HUGE_PAGE_BYTES;
@@ -42,8 +40,8 @@ pub struct Arena {
     carved_bytes: Arc<AtomicUsize>,
     /// The kernel was asked for huge pages.
     pub(super) is_huge: bool,
-    /// The preferred NUMA node, and whether it is mandatory.
-    node: Option<(usize, bool)>,
+    /// Gets each mapping.
+    territory: Option<Territory>,
     /// The OS refused the last mapping.
     is_refused: bool,
     /// A simulated limit on mapped bytes.
@@ -63,7 +61,7 @@ impl Arena {
             segment_bytes,
             carved_bytes: Arc::default(),
             is_huge: false,
-            node: None,
+            territory: None,
             is_refused: false,
             #[cfg(test)]
             bytes_max: usize::MAX,
@@ -76,20 +74,19 @@ impl Arena {
         let _ = self.first.advise(Advice::NoHugePage, 0, SMALL_PAGES_BYTES);
     }
 
-    /// Allocates future pages on a NUMA node, whichever thread touches them first. Other nodes are used when it is
-    /// full, unless `is_bound`.
+    /// Adds the arena's mappings to a territory, including later ones.
     ///
     /// # Errors
-    /// The error of `mbind`, which most containers forbid.
-    pub fn bind_to_node(&mut self, node: usize, is_bound: bool) -> io::Result<()> {
-        self.mappings().extents().try_for_each(|extent| bind_to_node(extent, node, is_bound))?;
-        self.node = Some((node, is_bound));
-        Ok(())
+    /// As for [`Territory::add`].
+    pub fn set_territory(&mut self, territory: Territory) -> io::Result<()> {
+        self.territory = Some(territory);
+        self.extents().map(|extent| territory.add(extent.addresses())).fold(Ok(()), Result::and)
     }
 
-    /// The arena's mappings, for querying the kernel about them.
-    pub fn mappings(&self) -> ArenaMappings {
-        ArenaMappings(Arc::clone(&self.first))
+    /// What `set_territory` has set.
+    #[inline]
+    pub fn territory(&self) -> Option<Territory> {
+        self.territory
     }
 
     /// A handle with which another thread prefaults pages, or `None` without huge pages.
@@ -135,6 +132,10 @@ impl Arena {
         self.carved_bytes.load(Ordering::Relaxed)
     }
 
+    fn extents(&self) -> impl Iterator<Item = &Arc<Extent>> {
+        std::iter::successors(Some(&self.first), |extent| extent.next())
+    }
+
     #[cold]
     fn grow(&mut self) {
         let begin = self.current.end();
@@ -150,9 +151,9 @@ impl Arena {
         if self.is_huge {
             let _ = ask_for_huge_pages(&extent);
         }
-        if let Some((node, is_bound)) = self.node {
-            // The same call succeeded for the first extent, so it is permitted and its result can be ignored.
-            let _ = bind_to_node(&extent, node, is_bound);
+        if let Some(territory) = self.territory {
+            // The first extent has shown whether binding is permitted.
+            let _ = territory.add(extent.addresses());
         }
         self.current.append(extent);
     }
@@ -160,17 +161,6 @@ impl Arena {
 
 fn ask_for_huge_pages(extent: &Extent) -> io::Result<()> {
     extent.advise(Advice::HugePage, extent.begin, extent.end() - extent.begin)
-}
-
-fn bind_to_node(extent: &Extent, node: usize, is_bound: bool) -> io::Result<()> {
-    let mode = if is_bound { libc::MPOL_BIND } else { libc::MPOL_PREFERRED };
-    let mut mask = [0u64; NODES_MAX / 64];
-    *mask.get_mut(node / 64).ok_or(io::ErrorKind::InvalidInput)? = 1 << (node % 64);
-    let Range { start, end } = extent.addresses();
-    // SAFETY: mbind(2) only sets where the mapping's pages come from and changes no byte of them. `mask` outlives the
-    // call and has the declared number of bits (the kernel subtracts one).
-    let done = unsafe { libc::syscall(libc::SYS_mbind, start, end - start, mode, mask.as_ptr(), NODES_MAX + 1, 0) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// A cache line as eight words.
@@ -259,12 +249,13 @@ mod tests {
     fn segments_are_disjoint_zeroed_and_outlive_the_arena() {
         const COUNT: usize = 40;
         let mut arena = Arena::new(HUGE_PAGE_BYTES / 2).unwrap();
+        let territories = crate::Territories::new(&[None], false, false);
+        arena.set_territory(territories.of(0)).unwrap();
         let mut segments: Vec<_> = (0..COUNT).map(|_| arena.carve().unwrap()).collect();
-        let mappings = arena.mappings();
-        assert!(mappings.extents().count() > 2, "{mappings:?}");
-        assert!(segments.iter().all(|segment| mappings.contains(segment.address())));
-        assert!(!mappings.contains(std::ptr::from_ref(&arena) as usize));
-        drop((arena, mappings));
+        assert!(arena.extents().count() > 2);
+        assert!(segments.iter().all(|segment| territories.core_at(segment.address()) == Some(0)));
+        assert_eq!(territories.core_at(std::ptr::from_ref(&arena) as usize), None);
+        drop(arena);
         for (number, segment) in segments.iter_mut().enumerate() {
             assert!([segment[0], segment[segment.len() - 1]] == [0; 2]);
             let last = segment.len() - 1;
@@ -286,9 +277,8 @@ mod tests {
             while segments.len() * HUGE_PAGE_BYTES < gib << 30 {
                 segments.push(arena.carve().unwrap());
             }
-            let mappings = arena.mappings();
-            let mapped: usize = mappings.extents().map(|extent| extent.map.len()).sum();
-            let count = mappings.extents().count();
+            let mapped: usize = arena.extents().map(|extent| extent.map.len()).sum();
+            let count = arena.extents().count();
             assert!(mapped < (gib << 30) / 4 * 5 && count < 64, "{gib} GiB: {mapped} bytes in {count} mappings");
         }
     }

@@ -31,7 +31,7 @@ pub(super) struct Extent {
     inner: Range<usize>,
     /// Bytes of segments in the extents before this one.
     pub(super) begin: usize,
-    /// Set once by the arena's owner; read by the prefault and NUMA threads.
+    /// Set once by the arena's owner; read by the prefault thread.
     next: OnceLock<Arc<Extent>>,
 }
 
@@ -80,26 +80,5 @@ impl Extent {
     /// Calls `madvise` on `bytes` starting at arena offset `begin`.
     pub(super) fn advise(&self, advice: Advice, begin: usize, bytes: usize) -> io::Result<()> {
         self.map.advise_range(advice, self.inner.start + begin - self.begin, bytes)
-    }
-}
-
-/// All mappings of an arena, including later ones. Keeps them mapped.
-#[derive(Clone)]
-pub struct ArenaMappings(pub(super) Arc<Extent>);
-
-impl ArenaMappings {
-    /// Whether an address is in the arena.
-    pub fn contains(&self, address: usize) -> bool {
-        self.extents().any(|extent| extent.addresses().contains(&address))
-    }
-
-    pub(super) fn extents(&self) -> impl Iterator<Item = &Extent> {
-        std::iter::successors(Some(&*self.0), |extent| extent.next().map(|next| &**next))
-    }
-}
-
-impl std::fmt::Debug for ArenaMappings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.extents().map(Extent::addresses)).finish()
     }
 }

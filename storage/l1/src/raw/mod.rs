@@ -12,11 +12,12 @@ mod extent;
 mod page;
 mod prefault;
 mod prefetch;
+mod territory;
 mod vectors;
 
 pub use arena::{Arena, Line, SegmentMemory};
-pub use extent::ArenaMappings;
 pub use page::page_bytes;
 pub use prefault::Prefault;
 pub use prefetch::{prefetch, prefetch_value};
+pub use territory::{Territories, Territory, Visit};
 pub use vectors::vectorized;

@@ -6,6 +6,7 @@ use super::{Job, JobState, Kind};
 use crate::dispatch::steps::{LongCommand, LongState};
 use crate::dispatch::{Cache, Context, Lookup, Prepared, admission, owners};
 use crate::session::{ClientIndex, OwnedRequest};
+use crate::spec::flag;
 
 impl Job {
     /// Continues a command whose handler has no result yet.
@@ -27,6 +28,9 @@ impl Job {
         let (Kind::Long(prepared, request), Some(long)) = (&mut self.kind, &mut self.long) else {
             unreachable!("the caller has matched the kind")
         };
+        let is_building =
+            long.is_computing() && matches!(prepared.lookup, Lookup::Command(it) if it.spec().flags & flag::WRITE != 0);
+        let _visit = if is_building { cache.shards.visit_owner(prepared.place.slot) } else { None };
         match long.advance(cache) {
             LongState::Waits(wait) => return JobState::Waits(wait),
             LongState::Holding => return JobState::QueriesCores,

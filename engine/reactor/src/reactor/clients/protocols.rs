@@ -8,7 +8,7 @@ use cache::{Cache, ClientIndex, Incident, Prepared};
 use protocol::memcache::binary;
 use protocol::memcache::{self, Fault, Unreadable};
 use protocol::resp::{self, Fed, Parsed, ProtocolError};
-use protocol::{Arg, Foreign, Reply, Request, Version};
+use protocol::{Arg, Foreign, Parts, Reply, Request, Version};
 
 use crate::connection::assembler::Assembler;
 use crate::reactor::core::Core;
@@ -43,7 +43,7 @@ pub trait ClientProtocol {
     fn inspect(_core: &mut Core, _index: u32, _args: &mut Vec<Arg<'_>>, _from: usize) {}
 
     /// Appends input to the request being assembled.
-    fn feed(assembler: &mut Assembler, input: &[u8], limits: &Self::Limits) -> Result<Fed, Self::Error>;
+    fn feed(cache: &Cache, assembler: &mut Assembler, input: &[u8], limits: &Self::Limits) -> Result<Fed, Self::Error>;
 
     /// Executes the complete request in `assembler`, which has been moved out of its connection.
     fn execute_assembled(core: &mut Core, index: u32, client: ClientIndex, assembler: &Assembler);
@@ -71,6 +71,16 @@ fn write_reply(core: &mut Core, index: u32, client: ClientIndex, write: impl FnO
     let tail = connection.replies.tail();
     write(&mut core.cache, &mut Reply::new(&mut tail.bytes, &mut tail.splices, version));
     core.mark_dirty(index);
+}
+
+/// Allocates a large value on the NUMA node of its key's core, which stores it without a copy.
+fn place(cache: &Cache, before: &Parts, allocate: &mut dyn FnMut()) {
+    let mut args =
+        before.args().map(|arg| arg.bytes()).take_while(|_| cache.shards.memory().numa_territory().is_some());
+    let has_pairs = |name: &[u8]| name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case(b"MSET"));
+    let key = if args.next().is_some_and(has_pairs) { before.last_small() } else { args.next() };
+    let _visit = key.and_then(|key| cache.shards.visit_owner(cache.shards.slot(key)));
+    allocate();
 }
 
 impl Resp {
@@ -124,8 +134,13 @@ impl ClientProtocol for Resp {
         }
     }
 
-    fn feed(assembler: &mut Assembler, input: &[u8], limits: &resp::Limits) -> Result<Fed, ProtocolError> {
-        Resp::of(assembler).feed(input, limits)
+    fn feed(
+        cache: &Cache,
+        assembler: &mut Assembler,
+        input: &[u8],
+        limits: &resp::Limits,
+    ) -> Result<Fed, ProtocolError> {
+        Resp::of(assembler).feed_placed(input, limits, &|before, allocate| place(cache, before, allocate))
     }
 
     fn execute_assembled(core: &mut Core, index: u32, client: ClientIndex, assembler: &Assembler) {
@@ -206,8 +221,13 @@ impl ClientProtocol for Memcache {
         cache.prepare_memcache(request)
     }
 
-    fn feed(assembler: &mut Assembler, input: &[u8], limits: &memcache::Limits) -> Result<Fed, Unreadable> {
-        Memcache::of(assembler).feed(input, limits)
+    fn feed(
+        cache: &Cache,
+        assembler: &mut Assembler,
+        input: &[u8],
+        limits: &memcache::Limits,
+    ) -> Result<Fed, Unreadable> {
+        Memcache::of(assembler).feed_placed(input, limits, &|before, allocate| place(cache, before, allocate))
     }
 
     fn execute_assembled(core: &mut Core, index: u32, client: ClientIndex, assembler: &Assembler) {

@@ -97,6 +97,10 @@ fn run_step(core: &mut Core, index: u32) {
     let reply_bytes_max = core.reply_bytes_max();
     let Some(connection) = core.connections.at(index) else { return };
     let (Some(client), token) = (connection.client, connection.token()) else { return };
+    if connection.is_blocked_as_asked() {
+        // The client has not expected replies to its later requests yet.
+        connection.backlog.arrived_us = [core.now.mono_us; 2];
+    }
     let Some(job) = connection.replies.job() else { return };
     let mut encoded = Encoded::default();
     let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, core.cache.session(client).version());
@@ -183,6 +187,7 @@ fn reroute(core: &mut Core, index: u32, head: Encoded, (prepared, request, to): 
     });
     if let Some(connection) = core.connections.at(index) {
         connection.replies.requeue(queued);
+        connection.unanswered.await_all(&connection.replies);
     }
     core.schedule_next(index);
     core.mark_dirty(index);
