@@ -71,7 +71,10 @@ pub use keyspace::{
     TierReport, Type, WRAPPED_PREFIX, compression, initial_owner, rdb, sample, slot, successors,
 };
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
-pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
+pub use l1::{
+    Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Territories, Territory, Usage,
+    Visit,
+};
 pub use origins::{
     Database, Dump, Fetched, Flight, FlightId, Flights, Home, Origins, Query, Revision, Row, RowValue, SlowQuery,
     Source, Template, Tenure, Write, Writes,
@@ -94,8 +97,8 @@ pub use stats::{
     BATCH_SIZES, Cause, CauseTimes, CommandLogEntry, CommandReport, ConnectionCounters, CoreReport, Cost,
     DURATION_BUCKETS, DatabaseReport, DiskCounters, DurationBuckets, DurationCounts, Durations, HotAlert, HotKey,
     HotReport, Incident, IncidentSummary, Incidents, KeyReport, LATE_US, LateCommand, PINION_VERSION, Placement,
-    PublishedStatus, REDIS_VERSION, Report, ResourceUsage, SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch,
-    TickCounters, TrackingReport, duration_bucket,
+    PublishedStatus, REDIS_VERSION, Report, ResourceUsage, ResponseTimes, SCALAR_METRICS, ScalarMetric, ServerInfo,
+    Stopwatch, TickCounters, TrackingReport, duration_bucket,
 };
 pub use text::classes::EventClasses;
 pub use time::Now;

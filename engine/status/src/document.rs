@@ -133,10 +133,13 @@ pub struct Point {
     pub p999_us: Option<f64>,
     /// Commands by execution time: entry `i` up to 2^(i + 7) ns, and the 24th above. No trailing zeros.
     pub latency: Vec<u64>,
-    /// The median, 99th and 99.9th percentile of the response time: execution, and the wait in the server before it.
+    /// The median, 99th and 99.9th percentile of the response time, from a request's arrival to its reply.
     pub response_us: Option<[f64; 3]>,
     /// Requests by response time, as in `latency`.
     pub responses: Vec<u64>,
+    /// The same in the finer buckets of the metric, while the server still needs them for percentiles.
+    #[serde(skip)]
+    pub fine_responses: Vec<u64>,
 }
 
 impl Point {

@@ -341,6 +341,10 @@ impl Ring for KernelRing {
         socket::local(socket)
     }
 
+    fn idle_ms(socket: Socket) -> Option<u32> {
+        socket::idle_ms(socket)
+    }
+
     fn has_hung_up(socket: Socket) -> bool {
         socket::has_hung_up(socket)
     }

@@ -91,4 +91,4 @@ pub use ring::{
 };
 pub use self_test::self_test;
 pub use setup::{Setup, SetupError};
-pub use socket::{has_hung_up, queued_bytes};
+pub use socket::{has_hung_up, idle_ms, queued_bytes};

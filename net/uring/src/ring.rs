@@ -345,6 +345,14 @@ pub trait Ring {
         false
     }
 
+    /// How many milliseconds ago a socket last received data, if the backend can tell.
+    fn idle_ms(_socket: Socket) -> Option<u32>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
     /// The bytes of completed sends that the peer has not taken yet. 0 if the backend cannot tell.
     fn queued_bytes(_socket: Socket) -> usize
     where

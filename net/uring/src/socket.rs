@@ -65,6 +65,17 @@ pub fn queued_bytes(socket: Socket) -> usize {
     usize::try_from(count).unwrap_or(0)
 }
 
+/// How many milliseconds ago a TCP socket last received data; `None` for other sockets.
+pub fn idle_ms(socket: Socket) -> Option<u32> {
+    let (mut info, mut bytes) = (std::mem::MaybeUninit::<libc::tcp_info>::zeroed(), size_of::<libc::tcp_info>() as _);
+    // SAFETY: the kernel writes at most `bytes` bytes to `info`, whose fields are all integers and start as zero.
+    unsafe {
+        let status =
+            libc::getsockopt(socket.0, libc::SOL_TCP, libc::TCP_INFO, info.as_mut_ptr().cast(), &raw mut bytes);
+        (status == 0).then(|| info.assume_init().tcpi_last_data_recv)
+    }
+}
+
 /// Closes the descriptor.
 pub(crate) fn close(socket: Socket) {
     // SAFETY: the caller owns the descriptor and gives it up here. The result is ignored, since the descriptor is

@@ -98,6 +98,8 @@ pub(super) fn run(cache: &mut Cache, call: &Call<'_>, is_timed: bool, reply: &mu
 #[cold]
 fn run_timed(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Outcome {
     let began_ns = begin_timed(cache);
+    let is_borrowed_write = cache.shards.is_borrowing() && call.command.spec().flags & flag::WRITE != 0;
+    let _visit = if is_borrowed_write { cache.shards.visit_owner(call.place.slot) } else { None };
     let mut outcome = cache.perform(call, reply);
     end_timed(cache, began_ns, call, &mut outcome);
     outcome

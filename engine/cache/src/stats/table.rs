@@ -18,7 +18,7 @@ use super::merge::{self, first, max, sum, sum_each};
 use super::schema::define_stats;
 use super::{
     BATCH_SIZES, CauseTimes, CommandReport, CoreReport, DatabaseReport, DurationBuckets, DurationCounts, LateCommand,
-    Placement,
+    Placement, ResponseTimes,
 };
 use crate::accounts::AccountBytes;
 use crate::spec::Command;
@@ -243,10 +243,8 @@ define_stats! {
         length_max_ns: u64 = max;
         /// Histogram of tick durations.
         lengths: DurationBuckets = sum_each;
-        /// Histogram of the time from a request's earliest possible arrival to the end of its tick.
-        responses: DurationBuckets = sum_each;
-        /// The sum of those times.
-        response_sum_ns: u64 = sum;
+        /// Histogram of the time from a request's arrival to its reply.
+        responses: ResponseTimes = ResponseTimes::merge;
         /// Times that a core has kept its clients waiting for 1 ms or longer.
         late_ticks: u64 = sum, info("tick", "pinion_late_ticks"), metric("pinion_late_ticks_total");
         /// Their time by cause.

@@ -16,6 +16,8 @@ pub struct Backlog {
     served: usize,
     len: usize,
     held_bytes: usize,
+    /// The period over which the bytes arrived, in monotonic microseconds.
+    pub arrived_us: [u64; 2],
 }
 
 impl Backlog {
@@ -36,8 +38,10 @@ impl Backlog {
         self.held_bytes
     }
 
-    /// Appends bytes.
-    pub fn push(&mut self, mut bytes: &[u8]) {
+    /// Appends bytes that arrived in this period.
+    pub fn push(&mut self, mut bytes: &[u8], [first_us, last_us]: [u64; 2]) {
+        let before_us = if self.is_empty() { [first_us; 2] } else { self.arrived_us };
+        self.arrived_us = [before_us[0], before_us[1].max(last_us)];
         self.len += bytes.len();
         while !bytes.is_empty() {
             if self.pieces.back().is_none_or(|last| last.len() == PIECE_BYTES) {
@@ -57,14 +61,17 @@ impl Backlog {
     }
 
     /// Passes the pieces in order to `serve`, which returns how many bytes it consumed. Stops at the first piece that
-    /// is not consumed entirely. Returns true if bytes remain.
-    pub fn serve(&mut self, mut serve: impl FnMut(&[u8]) -> usize) -> bool {
+    /// is not consumed entirely. Returns about when the last consumed byte arrived.
+    pub fn serve(&mut self, mut serve: impl FnMut(&[u8]) -> usize) -> u64 {
+        let ([first_us, last_us], len_before) = (self.arrived_us, self.len);
         while let Some(piece) = self.pieces.front() {
             let count = serve(&piece[self.served..]);
             self.served += count;
             self.len -= count;
             if self.served < piece.len() {
-                return true;
+                let left_us = (last_us - first_us).saturating_mul(self.len as u64) / len_before as u64;
+                self.arrived_us[0] = last_us - left_us;
+                return self.arrived_us[0];
             }
             self.held_bytes -= piece.capacity();
             self.served = 0;
@@ -72,7 +79,7 @@ impl Backlog {
         }
         // Free the deque too: only a client that floods the server needs it again.
         *self = Backlog::default();
-        false
+        last_us
     }
 }
 
@@ -86,20 +93,20 @@ mod tests {
         for (portion, share) in [(1000, 700), (PIECE_BYTES * 2, PIECE_BYTES), (7, 100_000)] {
             let (mut backlog, mut got) = (Backlog::default(), Vec::new());
             for bytes in sent.chunks(portion) {
-                backlog.push(bytes);
+                backlog.push(bytes, [0, sent.len() as u64]);
             }
             assert_eq!(backlog.len(), sent.len());
             assert!((sent.len()..sent.len() + PIECE_BYTES).contains(&backlog.held_bytes()), "{}", backlog.held_bytes());
             loop {
                 let mut left = share;
-                let has_more = backlog.serve(|bytes| {
+                let arrived_us = backlog.serve(|bytes| {
                     let count = bytes.len().min(left);
                     got.extend_from_slice(&bytes[..count]);
                     left -= count;
                     count
                 });
-                assert_eq!((backlog.len(), backlog.is_empty()), (sent.len() - got.len(), !has_more));
-                if !has_more {
+                assert_eq!((backlog.len(), arrived_us), (sent.len() - got.len(), got.len() as u64));
+                if backlog.is_empty() {
                     break;
                 }
             }

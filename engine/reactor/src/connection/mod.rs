@@ -27,6 +27,7 @@ pub mod reading;
 pub mod reorder;
 pub mod replies;
 pub mod transport;
+pub mod unanswered;
 pub mod window;
 
 use cache::{ClientIndex, PendingReplica, Wait, WaitReasons};
@@ -40,6 +41,7 @@ use crate::connection::backlog::Backlog;
 use crate::connection::in_flight::InFlight;
 use crate::connection::replies::Replies;
 use crate::connection::transport::Transport;
+use crate::connection::unanswered::Unanswered;
 
 /// The most requests served per connection and tick. The rest wait for a later tick.
 pub const COMMANDS_PER_TICK_MAX: u32 = 1024;
@@ -235,6 +237,8 @@ pub struct Connection {
     pub backlog: Backlog,
     /// Outstanding replies, in request order.
     pub replies: Replies,
+    /// When their requests arrived.
+    pub unanswered: Unanswered,
     /// Where the requests for the pending replies are.
     pub in_flight: InFlight,
     /// Until when finished replies are held back, to be sent together with those from other cores.
@@ -324,6 +328,7 @@ impl Connection {
             assembler: Assembler::new(protocol),
             backlog: Backlog::default(),
             replies: Replies::default(),
+            unanswered: Unanswered::default(),
             in_flight: InFlight::default(),
             corked_until_us: None,
             charged_bytes: 0,
@@ -386,6 +391,11 @@ impl Connection {
     /// True if the first queued job waits for something that may never happen.
     pub fn is_blocked_indefinitely(&mut self) -> bool {
         self.job_wait().is_some_and(|wait| wait.reason.ends_with_client())
+    }
+
+    /// True if waiting is the purpose of the first queued job, as for BLPOP.
+    pub fn is_blocked_as_asked(&mut self) -> bool {
+        self.job_wait().is_some_and(|wait| wait.reason.is_asked_for())
     }
 
     /// True if the connection is being closed without regard to its requests and replies.
@@ -467,6 +477,7 @@ impl Connection {
             self.assembler = Assembler::new(self.assembler.protocol());
         }
         self.replies.shrink();
+        self.unanswered.shrink();
         self.transport.shrink();
     }
 
@@ -477,7 +488,7 @@ impl Connection {
         let request_bytes = self.waiting_request_bytes();
         #[rustfmt::skip]
         let Connection {
-            assembler, transport, backlog, replies,
+            assembler, transport, backlog, replies, unanswered,
             // Of a fixed size, which the account of connections has.
             client: _, state: _, lane: _, close_reason: _, heads_left: _, is_throttled: _, is_costly: _, peer_ended: _,
             is_broken: _, paused: _, output_extensions: _, backlog_extensions: _, close_asap: _, is_parked: _,
@@ -493,7 +504,9 @@ impl Connection {
             assembler.held_bytes()
                 + transport.session().map_or(0, |session| session.incomplete_bytes())
                 + request_bytes,
-            backlog.held_bytes() + replies.held_bytes() + replies.job_bytes() - request_bytes + transport.held_bytes(),
+            backlog.held_bytes() + replies.held_bytes() + replies.job_bytes() - request_bytes
+                + transport.held_bytes()
+                + unanswered.held_bytes(),
         ]
     }
 

@@ -474,6 +474,16 @@ impl<J> Replies<J> {
         !self.slots.is_empty()
     }
 
+    /// The number after that of the last slot.
+    pub fn end(&self) -> SlotNumber {
+        SlotNumber(self.front.0.wrapping_add(self.run_length.max(self.slots.len() as u32)))
+    }
+
+    /// True if the replies of all slots before `number` are finished.
+    pub fn has_reached(&self, number: SlotNumber) -> bool {
+        self.front.0.wrapping_sub(number.0).cast_signed() >= 0
+    }
+
     /// True if the only outstanding reply is that of one job.
     pub fn is_one_job(&self) -> bool {
         self.jobs == 1 && self.slots.len() == 1 && !self.is_ready()

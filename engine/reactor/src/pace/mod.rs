@@ -11,4 +11,5 @@ pub mod lender;
 pub mod overload;
 pub mod pulse;
 pub mod read_queue;
+pub mod responses;
 pub mod tick;

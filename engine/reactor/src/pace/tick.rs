@@ -2,8 +2,10 @@
 //!
 //! Absent on purpose: clocks. The reactor passes in each tick's length.
 
-use cache::{CauseTimes, Durations, LATE_US, LateCommand, TickCounters, duration_bucket};
+use cache::{CauseTimes, Durations, LATE_US, LateCommand, TickCounters};
 use uring::RingUsage;
+
+use crate::pace::responses::Responses;
 
 /// Cumulative stats of a core's ticks.
 #[derive(Debug, Default)]
@@ -21,8 +23,10 @@ pub struct TickStats {
     ended_us: u64,
     /// The core has not slept since.
     is_awake: bool,
-    /// The requests whose response times have been recorded.
-    timed_requests: u64,
+    /// The response times of the core's clients.
+    pub responses: Responses,
+    /// Since when input may have arrived, if the core has had to leave it in its ring.
+    unread_since_us: Option<u64>,
     /// The ticket of the oldest batch that other cores have yet to answer, and since when it is the oldest.
     awaited: Option<(u64, u64)>,
     /// When `facts.late_command` ran.
@@ -70,6 +74,29 @@ impl TickStats {
         self.facts.batched_requests += requests as u64;
     }
 
+    /// Call when a tick begins. `has_read`: it has taken its ring's events.
+    #[inline(always)]
+    pub fn begin_tick(&mut self, now_us: u64, has_read: bool) {
+        let earliest_us = self.unread_since_us.unwrap_or_else(|| self.earliest_arrival_us(now_us));
+        self.responses.begin_tick(earliest_us, now_us);
+        self.unread_since_us = (!has_read).then_some(earliest_us);
+    }
+
+    /// Notes that the core waits for shards, and so does not look for input. `now_us` is called only after a sleep.
+    #[inline]
+    pub fn note_lent(&mut self, now_us: impl FnOnce() -> u64) {
+        self.activity.is_lent = true;
+        if self.unread_since_us.is_none() {
+            self.unread_since_us = Some(if self.is_awake { self.began_us } else { self.earliest_arrival_us(now_us()) });
+        }
+    }
+
+    /// Input ends a sleep at once. Otherwise it may have waited since the last tick began.
+    #[inline(always)]
+    fn earliest_arrival_us(&self, now_us: u64) -> u64 {
+        if self.follows_at_once(now_us) || self.pause_us(now_us) > 0 { self.began_us.min(now_us) } else { now_us }
+    }
+
     /// Counts a tick that began and ended at these times, and handled `buffers_used` receive buffers.
     #[inline(always)]
     pub fn record_tick(&mut self, [began_us, ended_us]: [u64; 2], buffers_used: usize) {
@@ -80,13 +107,7 @@ impl TickStats {
         }
         self.buffers_used_max = self.buffers_used_max.max(buffers_used as u64);
         self.receives += buffers_used as u64;
-        let count = self.facts.batched_requests - self.timed_requests;
-        if count > 0 {
-            self.record_responses(
-                count,
-                ended_us - if self.follows_at_once(began_us) { self.began_us.min(began_us) } else { began_us },
-            );
-        }
+        self.responses.end_tick(ended_us);
         self.record_time_away([began_us, ended_us]);
     }
 
@@ -132,6 +153,9 @@ impl TickStats {
             self.activity.busy_us += away_us;
         } else {
             self.note_late(ended_us - began_us, away_us, follows_at_once);
+            if ended_us - began_us >= LATE_US {
+                self.responses.note_absence([began_us, ended_us]);
+            }
         }
         (self.began_us, self.ended_us, self.is_awake, self.activity.is_lent) = (began_us, ended_us, true, false);
     }
@@ -153,14 +177,6 @@ impl TickStats {
     #[inline]
     pub fn requests(&self) -> u64 {
         self.facts.batched_requests
-    }
-
-    /// Records the response time of requests that the current tick has executed.
-    #[inline]
-    pub fn record_responses(&mut self, count: u64, us: u64) {
-        self.timed_requests += count;
-        self.facts.responses[duration_bucket(us * 1000)] += count;
-        self.facts.response_sum_ns += count * us * 1000;
     }
 
     /// Call after each tick of one of several cores, with the ticket of its oldest unanswered batch.
@@ -225,6 +241,7 @@ impl TickStats {
             length_p50_ns: self.lengths.percentile_ns(50.0),
             length_p99_ns: self.lengths.percentile_ns(99.0),
             lengths: self.lengths.by_power(),
+            responses: self.responses.times,
             enters: ring.enters,
             buffers: ring.buffers,
             buffer_shortages,
@@ -237,6 +254,7 @@ impl TickStats {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connection::unanswered::Group;
 
     #[test]
     fn ticks_and_batches_are_counted_by_size() {
@@ -281,11 +299,24 @@ mod tests {
             if sleeps {
                 stats.record_sleep();
             }
-            let before_ns = stats.facts.response_sum_ns;
-            stats.record_batch(2);
+            let before_us = stats.responses.times.sum_us;
+            stats.begin_tick(times[0], true);
+            stats.responses.answer(Group { count: 2, arrived_us: [stats.responses.earliest_us; 2] });
             stats.record_tick(times, 0);
-            assert_eq!(stats.facts.response_sum_ns - before_ns, 2 * 1000 * response_us, "{times:?}");
+            assert_eq!(stats.responses.times.sum_us - before_us, 2 * response_us, "{times:?}");
             assert_eq!(std::mem::take(&mut stats.activity).late_us, late_us, "{times:?}");
+        }
+    }
+
+    #[test]
+    fn input_waits_from_the_wake_up_of_a_lender_until_a_tick_reads_it() {
+        let mut stats = TickStats::default();
+        stats.record_sleep();
+        stats.note_lent(|| 5000);
+        for (now_us, has_read, earliest_us) in [(9000, false, 5000), (9500, true, 5000), (9600, true, 9500)] {
+            stats.begin_tick(now_us, has_read);
+            assert_eq!(stats.responses.earliest_us, earliest_us);
+            stats.record_tick([now_us; 2], 0);
         }
     }
 

@@ -129,6 +129,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// same order on every core.
     pub fn new(mut ring: R, clock: C, mut core: Core, listeners: Vec<Listener>) -> Reactor<R, C> {
         core.cache.set_hang_up_probe(|fd| R::has_hung_up(Socket(fd)));
+        core.ticks.responses.idle_ms = Some(R::idle_ms);
         core.doorbell.into_iter().for_each(|doorbell| doorbell.listen(&mut ring));
         Reactor {
             ring,
@@ -270,12 +271,18 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     #[inline(never)]
     pub fn end_sleep(&mut self) -> bool {
         if self.sleep == Sleep::Offered && !offer::take_back(&mut self.core) {
-            (self.core.ticks.activity.is_lent, self.core.idle_until_us) = (true, 0);
+            self.note_lent();
             return false;
         }
         self.sleep = Sleep::Awake;
         self.core.mesh.end_sleep(!std::mem::take(&mut self.has_woken) && !self.ring.is_ready());
         true
+    }
+
+    #[inline]
+    fn note_lent(&mut self) {
+        self.core.ticks.note_lent(|| self.clock.now().mono_us);
+        self.core.idle_until_us = 0;
     }
 
     /// The part of a tick after `enter`.
@@ -293,7 +300,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         self.core.now = self.clock.now();
         let idle_us = std::mem::take(&mut self.core.idle_until_us).saturating_sub(self.core.now.mono_us);
-        if !self.core.loans.is_gathering() && !exchange::is_interrupted(&self.core) {
+        let reads = !self.core.loans.is_gathering() && !exchange::is_interrupted(&self.core);
+        self.core.ticks.begin_tick(self.core.now.mono_us, reads);
+        if reads {
             self.ring.reap(&mut self.completions, COMPLETIONS_PER_TICK_MAX);
             self.has_more_events = self.completions.len() >= bursts::SETTLED_PER_TICK && self.ring.is_ready();
             if idle_us > 0 && self.finish_sends() {
@@ -498,7 +507,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// this core's loan can run now.
     #[inline(never)]
     fn wait_for_shards(&mut self) -> io::Result<Option<Progress>> {
-        (self.core.ticks.activity.is_lent, self.core.idle_until_us) = (true, 0);
+        self.note_lent();
         exchange::receive_loan_messages(&mut self.core);
         if self.core.loans.is_gathering() {
             self.core.loans.abandon_if_late(&mut self.core.mesh, self.clock.now().mono_us);
@@ -600,6 +609,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         debug_assert_eq!(self.core.dirty.len(), count, "settling marks no connection dirty");
         self.core.dirty.clear();
+        if !self.core.unsynced.is_empty() {
+            self.core.unsynced.awaited.into_iter().for_each(|count| self.core.ticks.responses.hold(count));
+        }
         self.core.review_if_changed();
     }
 

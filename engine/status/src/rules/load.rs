@@ -20,6 +20,8 @@ const UNEVEN_LOADS: [f64; 2] = [0.8, 0.3];
 const DROPPED_SHARE_MAX: f64 = 0.05;
 /// One percent of a minute, from which late ticks show in the 99th percentile.
 const LATE_MS_PER_CORE: f64 = 600.0;
+/// A tenth of a minute, from which they are a warning.
+const VERY_LATE_MS_PER_CORE: f64 = 6000.0;
 
 pub(super) fn memory_full(status: &Status) -> Option<Problem> {
     let (memory, refused) = (&status.memory, status.errors.out_of_memory);
@@ -108,8 +110,9 @@ pub(super) fn overloaded(status: &Status) -> Option<Problem> {
 }
 
 pub(super) fn late_ticks(status: &Status) -> Option<Problem> {
-    (status.late.ms() >= LATE_MS_PER_CORE * status.cores.len() as f64).then_some(())?;
-    found(Notice, format!("Ticks were late for {}", status.late.summary()?), &status.late.causes.first()?.remedy)
+    let reaches = |ms_per_core: f64| status.late.ms() >= ms_per_core * status.cores.len() as f64;
+    let severity = reaches(LATE_MS_PER_CORE).then(|| if reaches(VERY_LATE_MS_PER_CORE) { Warning } else { Notice })?;
+    found(severity, format!("Ticks were late for {}", status.late.summary()?), &status.late.causes.first()?.remedy)
 }
 
 pub(super) fn ssd_dropping(status: &Status) -> Option<Problem> {

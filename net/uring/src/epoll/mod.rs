@@ -430,6 +430,10 @@ impl Ring for EpollRing {
         socket::local(socket)
     }
 
+    fn idle_ms(socket: Socket) -> Option<u32> {
+        socket::idle_ms(socket)
+    }
+
     fn has_hung_up(socket: Socket) -> bool {
         socket::has_hung_up(socket)
     }

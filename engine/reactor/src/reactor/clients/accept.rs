@@ -107,7 +107,7 @@ pub fn admit_tls<R: Ring>(core: &mut Core, ring: &mut R, arrived: TlsClient, oth
     connection.transport.encrypt_with(session);
     if connection.state == State::Open {
         connection.received_bytes += input.len() as u64;
-        connection.backlog.push(&input);
+        connection.backlog.push(&input, [core.now.mono_us; 2]);
         core.schedule_backlog(index);
     }
 }

@@ -43,6 +43,7 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
     let (tick, now_us) = (core.tick, core.now.mono_us);
     let Some(connection) = core.connections.at(index) else { return };
     connection.begin_tick(tick);
+    let arrived_us = core.ticks.responses.arrival_us(connection, now_us);
     connection.active_us = now_us;
     connection.is_probing = false;
     connection.received_bytes += input.len() as u64;
@@ -50,8 +51,9 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
         return;
     }
     if !connection.backlog.is_empty() || connection.is_costly && !core.run_list.is_empty() {
-        return defer(core, index, input);
+        return defer(core, index, input, arrived_us);
     }
+    connection.unanswered.begin(arrived_us, &connection.replies, connection.was_served_in(tick));
     connection.is_costly = false;
     if let Some(missing) = connection.assembler.filling() {
         // The rest of a large value is exempt from the quota: deferring it would only add a copy to the backlog.
@@ -59,7 +61,7 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
     }
     let consumed = serve(core, batch, index, input);
     if consumed < input.len() {
-        defer(core, index, &input[consumed..]);
+        defer(core, index, &input[consumed..], arrived_us);
     }
 }
 
@@ -112,9 +114,7 @@ fn take_turn(core: &mut Core, storage: &mut BatchStorage, Turn { index, since_us
     let sheds = core.overload.sheds(core.now.mono_us, waited_us, core.limits.overload_timeout_us);
     let sheds = sheds && !core.has_priority(index);
     core.cache.shed_expensive(sheds);
-    let before = core.ticks.requests();
     serve_backlog(core, storage, index);
-    core.ticks.record_responses(core.ticks.requests() - before, waited_us + core.budget.spent_ns() / 1000);
     core.cache.shed_expensive(false);
     core.mark_dirty(index);
 }
@@ -124,8 +124,12 @@ fn serve_backlog(core: &mut Core, storage: &mut BatchStorage, index: u32) {
     let tick = core.tick;
     let Some(connection) = core.connections.at(index) else { return };
     connection.begin_tick(tick);
+    if connection.backlog.is_empty() {
+        return core.recharge(index);
+    }
     let mut backlog = std::mem::take(&mut connection.backlog);
-    backlog.serve(|input| {
+    connection.unanswered.begin([backlog.arrived_us[0]; 2], &connection.replies, connection.was_served_in(tick));
+    let last_us = backlog.serve(|input| {
         let mut batch = storage.lend();
         let consumed = serve(core, &mut batch, index, input);
         batch.run(core);
@@ -133,6 +137,7 @@ fn serve_backlog(core: &mut Core, storage: &mut BatchStorage, index: u32) {
         consumed
     });
     let Some(connection) = core.connections.at(index) else { return };
+    connection.unanswered.extend_to(last_us);
     if connection.state != State::Open {
         return;
     }
@@ -155,13 +160,13 @@ pub fn serve_some(core: &mut Core, storage: &mut BatchStorage, index: u32, count
 }
 
 #[inline(never)]
-fn defer(core: &mut Core, index: u32, rest: &[u8]) {
+fn defer(core: &mut Core, index: u32, rest: &[u8], arrived_us: [u64; 2]) {
     let has_priority = core.has_priority(index);
     let Some(connection) = core.connections.at(index) else { return };
     if connection.state != State::Open {
         return;
     }
-    connection.backlog.push(rest);
+    connection.backlog.push(rest, arrived_us);
     core.buffers.recharge(connection);
     let allowed_bytes = match core.buffers.is_crowded() {
         true => LIGHT_BYTES_MAX,
@@ -218,6 +223,7 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
         places = places.saturating_sub(added.count);
         let Some(connection) = core.connections.at(index) else { return at };
         connection.commands_left -= added.count as u32;
+        connection.unanswered.newest.count += added.count as u32;
         connection.bytes_left = connection.bytes_left.saturating_sub(added.bytes as u32);
         if added.is_incomplete {
             // The request is split, large or malformed. The assembler finds out which.
@@ -333,7 +339,7 @@ fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u3
     }
     let limits = P::assembly_limits(core, index);
     let connection = core.connections.at(index)?;
-    let fed = match P::feed(&mut connection.assembler, input, &limits) {
+    let fed = match P::feed(&core.cache, &mut connection.assembler, input, &limits) {
         Ok(fed) => fed,
         Err(error) => {
             fail::<P>(core, batch, index, &error, input);
@@ -357,6 +363,7 @@ fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u3
         FedState::Nothing => P::clear(&mut connection.assembler),
         FedState::Complete => {
             connection.commands_left -= 1;
+            connection.unanswered.newest.count += 1;
             batch.run(core);
             execute_assembled::<P>(core, index);
         }

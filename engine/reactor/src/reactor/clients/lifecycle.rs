@@ -4,11 +4,13 @@
 //! operations that this state calls for, or closes the socket once nothing is in flight.
 
 use bytes::BytesMut;
-use cache::{Cache, Incident, Wait, WaitReason};
+use cache::{Cache, ClientIndex, Incident, Wait, WaitReason};
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
 
 use crate::connection::transport::{NoData, Receiving, Sent};
+use crate::connection::unanswered::Group;
 use crate::connection::{CloseReason, Connection, Grant, Handover, Lane, State};
+use crate::pace::tick::TickStats;
 use crate::reactor::clients::tls::{self, Decrypted};
 use crate::reactor::clients::unsynced::UnsyncedReplies;
 use crate::reactor::clients::{grants, input};
@@ -215,9 +217,22 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
                 core.buffers.set_awaiting(connection, false);
             }
             (connection.dirty, connection.corked_until_us) = (false, None);
+            connection.unanswered.take_all(timer(&mut core.ticks, &core.cache, connection.lane, connection.client));
             start_send(ring, connection, &mut core.unsynced, core.now.mono_us);
         }
         Some(_) | None => settle_fully(core, ring, index),
+    }
+}
+
+/// Takes a connection's answered requests. Those of a primary or another node are timed where their clients sent them.
+#[inline(always)]
+fn timer(ticks: &mut TickStats, cache: &Cache, lane: Lane, client: Option<ClientIndex>) -> impl FnMut(Group) {
+    let is_peer = cache.is_clustered() && client.is_some_and(|client| cache.session(client).is_peer());
+    let is_timed = lane != Lane::Internal && !is_peer;
+    move |group| {
+        if is_timed {
+            ticks.responses.answer(group);
+        }
     }
 }
 
@@ -269,6 +284,7 @@ fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
             linger(core, ring, index);
         }
     }
+    time_answered(core, index);
     let Some(connection) = core.connections.at(index) else { return };
     if connection.state == State::Closing {
         return finish_close(core, ring, index);
@@ -293,6 +309,18 @@ fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         false => HEAD_BYTES,
     };
     start_receive(ring, connection, is_full, head_bytes);
+}
+
+/// Times the requests whose replies this tick sends, and a command that has begun to wait as its client asked.
+#[inline(always)]
+fn time_answered(core: &mut Core, index: u32) {
+    let Some(connection) = core.connections.at(index) else { return };
+    let answer = timer(&mut core.ticks, &core.cache, connection.lane, connection.client);
+    if connection.is_parked && connection.is_blocked_as_asked() {
+        connection.unanswered.take_all(answer);
+    } else if connection.corked_until_us.is_none() || connection.state == State::Closing {
+        connection.unanswered.take_answered(&connection.replies, answer);
+    }
 }
 
 /// True if a waiting job is abandoned, with the requests after it. `stopping` is the cache during a shutdown.

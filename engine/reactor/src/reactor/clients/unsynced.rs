@@ -67,6 +67,7 @@ pub fn release<R: Ring>(core: &mut Core, ring: &mut R) {
     let unsynced = core.replication.sink.as_ref().and_then(|sink| sink.unsynced());
     core.unsynced.awaited = unsynced.as_ref().map(|events| events.end).or(core.unsynced.lapse.as_ref().map(|_| 0));
     let synced_count = unsynced.map_or(u64::MAX, |events| events.start);
+    core.ticks.responses.release(synced_count, core.now.mono_us);
     while let Some((_, token, out)) = core.unsynced.held.pop_front_if(|(count, ..)| *count <= synced_count) {
         let Some(connection) = core.connections.get(token) else { continue };
         connection.sending_since_us = core.now.mono_us;

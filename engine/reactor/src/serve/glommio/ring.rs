@@ -155,6 +155,10 @@ impl Ring for GlommioRing {
         self.link(socket).map(|link| link.peer())
     }
 
+    fn idle_ms(socket: Socket) -> Option<u32> {
+        uring::idle_ms(socket)
+    }
+
     fn has_hung_up(socket: Socket) -> bool {
         uring::has_hung_up(socket)
     }

@@ -1,6 +1,6 @@
 //! Encodes the metric families in the Prometheus text format.
 
-use cache::{DURATION_BUCKETS, Report};
+use cache::Report;
 use prometheus::TextEncoder;
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 
@@ -76,25 +76,17 @@ fn metrics<T>(family: &Family, values: Labeled<T>, set: impl Fn(&mut Metric, T))
     values.into_iter().map(metric).collect()
 }
 
-/// The first exported bucket, 2^7 = 128 ns, which includes all shorter durations.
-const BUCKET_FIRST: usize = 7;
-/// The last bucket is unbounded and is exported only as +Inf. The one before it ends at 2^29 ns, about 0.54 s.
-const BUCKET_ENDLESS: usize = DURATION_BUCKETS - 1;
-
 fn encode_histogram(times: &Times) -> Histogram {
     let mut sum = 0;
-    let mut buckets = Vec::with_capacity(DURATION_BUCKETS);
-    for (power, count) in times.buckets.iter().enumerate() {
+    let buckets = Vec::from_iter(times.buckets.iter().map(|&(bound_ns, count)| {
         sum += count;
-        if (BUCKET_FIRST..BUCKET_ENDLESS).contains(&power) {
-            let mut bucket = Bucket::default();
-            bucket.set_cumulative_count(sum);
-            bucket.set_upper_bound(seconds(1 << power));
-            buckets.push(bucket);
-        }
-    }
+        let mut bucket = Bucket::default();
+        bucket.set_cumulative_count(sum);
+        bucket.set_upper_bound(seconds(bound_ns));
+        bucket
+    }));
     let mut histogram = Histogram::default();
-    histogram.set_sample_count(sum);
+    histogram.set_sample_count(times.count);
     histogram.set_sample_sum(seconds(times.spent_ns));
     histogram.set_bucket(buckets);
     histogram
@@ -106,9 +98,9 @@ mod tests {
 
     #[test]
     fn histograms_are_cumulative() {
-        let mut buckets = [0; DURATION_BUCKETS];
+        let mut buckets = [0; cache::DURATION_BUCKETS];
         (buckets[0], buckets[8], buckets[30]) = (1, 2, 3);
-        let histogram = encode_histogram(&Times { buckets, spent_ns: 4_000_000_000 });
+        let histogram = encode_histogram(&Times::by_power(buckets, 4_000_000_000));
         assert_eq!((histogram.get_sample_count(), histogram.get_sample_sum()), (6, 4.0));
         let counts: Vec<u64> = histogram.get_bucket().iter().map(|bucket| bucket.cumulative_count()).collect();
         assert_eq!((counts[0], counts[1], counts.len()), (1, 3, 23));

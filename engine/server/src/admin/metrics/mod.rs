@@ -13,7 +13,7 @@ mod encode;
 mod origins;
 mod server;
 
-use cache::{Clustering, DurationBuckets, Report, SCALAR_METRICS, ScalarMetric};
+use cache::{Clustering, DurationBuckets, Report, ResponseTimes, SCALAR_METRICS, ScalarMetric};
 
 pub use self::encode::render;
 use crate::admin::status::Sample;
@@ -49,8 +49,26 @@ type Labeled<T> = Vec<(Vec<String>, T)>;
 
 /// A histogram of durations and their sum.
 struct Times {
-    buckets: DurationBuckets,
+    /// The upper bound of each bucket in nanoseconds, and its count.
+    buckets: Vec<(u64, u64)>,
+    /// Includes the durations beyond the last bound.
+    count: u64,
     spent_ns: u64,
+}
+
+impl Times {
+    /// The first bucket ends at 128 ns, and the last one at about 0.54 s.
+    fn by_power(counts: DurationBuckets, spent_ns: u64) -> Times {
+        const FIRST: usize = 7;
+        let count_at = |power| if power == FIRST { counts[..=FIRST].iter().sum() } else { counts[power] };
+        let buckets = (FIRST..counts.len() - 1).map(|power| (1 << power, count_at(power))).collect();
+        Times { buckets, count: counts.iter().sum(), spent_ns }
+    }
+
+    fn of_responses(ResponseTimes { counts, sum_us }: ResponseTimes) -> Times {
+        let buckets = ResponseTimes::bounds_ns().zip(counts).collect();
+        Times { buckets, count: counts.iter().sum(), spent_ns: sum_us.saturating_mul(1000) }
+    }
 }
 
 impl Family {

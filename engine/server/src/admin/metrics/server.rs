@@ -104,7 +104,7 @@ pub(super) const FAMILIES: &[Family] = &[
         histogram("pinion_command_duration_seconds", "Execution time of a command.", |r| {
             let called = r.commands.iter().filter_map(|command| Some((command, command.durations?)));
             let times = |(command, buckets): (&CommandReport, _)| {
-                (vec![command.name.to_owned()], Times { buckets, spent_ns: command.tracked_ns })
+                (vec![command.name.to_owned()], Times::by_power(buckets, command.tracked_ns))
             };
             called.map(times).collect()
         }),
@@ -196,15 +196,12 @@ pub(super) const FAMILIES: &[Family] = &[
     }),
     histogram("pinion_tick_duration_seconds", "Duration of event loop ticks, excluding the wait for work.", |r| {
         let tick = &r.server_info.tick;
-        vec![(Vec::new(), Times { buckets: tick.lengths, spent_ns: tick.length_sum_ns })]
+        vec![(Vec::new(), Times::by_power(tick.lengths, tick.length_sum_ns))]
     }),
     histogram(
         "pinion_response_duration_seconds",
-        "Time from a request's earliest possible arrival to the end of its tick.",
-        |r| {
-            let tick = &r.server_info.tick;
-            only(Times { buckets: tick.responses, spent_ns: tick.response_sum_ns })
-        },
+        "Time from a request's arrival to its reply, with all waits in the server.",
+        |r| only(Times::of_responses(r.server_info.tick.responses)),
     ),
     labelled(
         "cause",
@@ -217,7 +214,7 @@ pub(super) const FAMILIES: &[Family] = &[
         only(r.server_info.tick.batches.iter().sum::<u64>() as f64)
     }),
     histogram("pinion_memcached_request_duration_seconds", "Execution time of memcached requests.", |r| {
-        only(Times { buckets: r.counters.memcache_durations, spent_ns: r.counters.memcache_spent_ns })
+        only(Times::by_power(r.counters.memcache_durations, r.counters.memcache_spent_ns))
     }),
     metric("pinion_snapshot_unsaved_changes", "Changes since the last snapshot.", |r| {
         only(r.changes.saturating_sub(r.persistence.changes_saved) as f64)

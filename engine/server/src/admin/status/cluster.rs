@@ -85,7 +85,7 @@ pub(super) fn share_traffic(clustering: &Clustering, point: &Point, dashboard: O
 
 /// The sum of this node's last second and of the latest that each other live node has reported.
 pub(super) fn total_traffic(clustering: &Clustering, own: &Point, time_ms: u64) -> Point {
-    let (state, mut sum) = (clustering.cluster_state(), Point { time_ms, ..own.clone() });
+    let (state, mut sum) = (clustering.cluster_state(), Point { time_ms, fine_responses: Vec::new(), ..own.clone() });
     let stats = clustering.stats();
     for node in state.view.nodes().iter().filter(|node| node.id != state.own) {
         let Some(traffic) = cluster::Status::of(node, &stats.healths).and_then(|it| it.traffic.as_ref()) else {

@@ -66,10 +66,11 @@ fn average(samples: &[Point], last: &Point) -> Point {
         sent_bytes: mean(|it| it.sent_bytes),
         latency: sum(|it| &it.latency),
         responses: sum(|it| &it.responses),
+        fine_responses: sum(|it| &it.fine_responses),
         ..*last
     };
     set_percentiles(&mut point);
-    point
+    Point { fine_responses: Vec::new(), ..point }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use cache::{Cause, DURATION_BUCKETS, DurationBuckets, Report, TickCounters};
+use cache::{Cause, DURATION_BUCKETS, DurationBuckets, Report, ResponseTimes, TickCounters, duration_bucket};
 use l2::Rejection;
 use status::{Core, Errors, LateCause, LateCommand, LateTicks, Point, Ssd};
 
@@ -73,7 +73,7 @@ struct Totals {
     /// In the order of the fields of `Errors`.
     failures: [u64; 4],
     durations: DurationBuckets,
-    responses: DurationBuckets,
+    responses: ResponseTimes,
 }
 
 impl Totals {
@@ -154,6 +154,7 @@ impl Rates {
         let reads = [cached - ssd, ssd, origin, count(|it| it.misses).saturating_sub(count(|it| it.origin_misses))];
         self.reads = std::array::from_fn(|at| self.reads[at] + reads[at]);
         let [memory_hits, ssd_hits, origin_reads, misses] = reads.map(|count| (count as f64 / mean_s).round());
+        let fine_responses = histogram(&before, &now, |it| &it.responses.counts);
         let mut point = Point {
             requests: rate(|it| it.requests),
             memory_hits,
@@ -165,8 +166,9 @@ impl Rates {
             errors: rate(|it| it.errors),
             received_bytes: rate(|it| it.received_bytes),
             sent_bytes: rate(|it| it.sent_bytes),
-            latency: histogram(&before, &now, |it| it.durations),
-            responses: histogram(&before, &now, |it| it.responses),
+            latency: by_power((0..).map(|power| 1 << power).zip(histogram(&before, &now, |it| &it.durations))),
+            responses: by_power(ResponseTimes::bounds_ns().chain([u64::MAX]).zip(fine_responses.iter().copied())),
+            fine_responses,
             ..Point::default()
         };
         set_percentiles(&mut point);
@@ -223,34 +225,39 @@ impl Rates {
     }
 }
 
-/// The growth of a histogram between two samples, as in `Point::latency`.
-fn histogram(before: &[Totals], now: &[Totals], of: fn(&Totals) -> DurationBuckets) -> Vec<u64> {
+/// The growth of a histogram between two samples.
+fn histogram(before: &[Totals], now: &[Totals], of: fn(&Totals) -> &[u64]) -> Vec<u64> {
+    let buckets = now.first().map_or(0, |totals| of(totals).len());
+    (0..buckets).map(|at| before.iter().zip(now).map(|(old, new)| growth(of(old)[at], of(new)[at])).sum()).collect()
+}
+
+/// Turns bounds in nanoseconds and their counts into the form of `Point::latency`.
+fn by_power(buckets: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
     let mut counts = vec![0; DURATION_BUCKETS - BUCKET_FIRST];
-    for (old, new) in before.iter().zip(now) {
-        for (bucket, (old, new)) in of(old).iter().zip(of(new)).enumerate() {
-            counts[bucket.saturating_sub(BUCKET_FIRST)] += growth(*old, new);
-        }
-    }
+    buckets.for_each(|(bound_ns, count)| counts[duration_bucket(bound_ns).saturating_sub(BUCKET_FIRST)] += count);
     counts.truncate(counts.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1));
     counts
 }
 
-/// Computes the percentiles from the histograms.
+/// Computes the percentiles from the finest histograms that the point has.
 pub(super) fn set_percentiles(point: &mut Point) {
-    [point.p50_us, point.p99_us, point.p999_us] = percentiles(&point.latency);
-    let [p50, p99, p999] = percentiles(&point.responses);
+    let powers = Vec::from_iter((BUCKET_FIRST..DURATION_BUCKETS).map(|power| 1 << power));
+    [point.p50_us, point.p99_us, point.p999_us] = percentiles(&point.latency, &powers);
+    let [p50, p99, p999] = match point.fine_responses.is_empty() {
+        true => percentiles(&point.responses, &powers),
+        false => percentiles(&point.fine_responses, &Vec::from_iter(ResponseTimes::bounds_ns())),
+    };
     point.response_us = p50.zip(p99).zip(p999).map(|((p50, p99), p999)| [p50, p99, p999]);
 }
 
-/// Like Prometheus, it interpolates linearly within a bucket.
-fn percentiles(counts: &[u64]) -> [Option<f64>; 3] {
-    let total: u64 = counts.iter().sum();
+/// Like Prometheus, it interpolates linearly within a bucket, and does not go beyond the last bound.
+fn percentiles(counts: &[u64], bounds_ns: &[u64]) -> [Option<f64>; 3] {
+    let (total, bound_ns) = (counts.iter().sum::<u64>(), |at: usize| bounds_ns[at.min(bounds_ns.len() - 1)] as f64);
     [0.5, 0.99, 0.999].map(|quantile| {
         let mut rank = quantile * total as f64;
         for (bucket, &count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             if rank <= count as f64 {
-                let end_ns = (1u64 << (bucket + BUCKET_FIRST)) as f64;
-                let start_ns = if bucket == 0 { 0.0 } else { end_ns / 2.0 };
+                let (start_ns, end_ns) = (bucket.checked_sub(1).map_or(0.0, bound_ns), bound_ns(bucket));
                 return Some((start_ns + (end_ns - start_ns) * rank / count as f64).round() / 1000.0);
             }
             rank -= count as f64;
@@ -271,6 +278,17 @@ mod tests {
         point.latency.clear();
         set_percentiles(&mut point);
         assert_eq!(point.p50_us, None);
+    }
+
+    #[test]
+    fn response_percentiles_are_within_a_fifth_also_beyond_a_second() {
+        for us in [70, 70_000, 4_500_000] {
+            let mut times = ResponseTimes::default();
+            times.record(us, 1000);
+            let mut point = Point { fine_responses: times.counts.into(), ..Point::default() };
+            set_percentiles(&mut point);
+            assert!(point.response_us.unwrap().iter().all(|it| (it / us as f64 - 1.0).abs() <= 0.2), "{point:?}");
+        }
     }
 
     #[test]

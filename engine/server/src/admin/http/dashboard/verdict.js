@@ -19,7 +19,8 @@ export function showVerdict(status) {
   } else {
     const scope = status.cluster ? `this cluster of ${plural(status.cluster.nodes.length, 'node')}` : 'this server';
     const checked = html('span.muted', `Checked at ${clock(status.time_ms)}`);
-    show('good', 'healthy', 'Healthy', banner('good', 'Healthy', `No problems found in ${scope}.`, [checked]), list);
+    const found = list ? `${plural(status.problems.length, 'notice')} for ${scope}.` : `No problems found in ${scope}.`;
+    show('good', 'healthy', 'Healthy', banner('good', 'Healthy', found, [checked]), list);
   }
 }
 
