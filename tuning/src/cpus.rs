@@ -19,6 +19,16 @@ pub fn parse(text: &str) -> Option<BTreeSet<usize>> {
     Some(numbers)
 }
 
+/// Parses a hexadecimal mask such as `00000001,0000000f`; `None` if it is malformed.
+pub fn parse_mask(text: &str) -> Option<BTreeSet<usize>> {
+    let mut numbers = BTreeSet::new();
+    for (index, word) in text.trim().rsplit(',').enumerate() {
+        let word = u32::from_str_radix(word, 16).ok()?;
+        numbers.extend((0..32).filter(|bit| word >> bit & 1 == 1).map(|bit| index * 32 + bit));
+    }
+    numbers.last().is_none_or(|&last| last <= NUMBER_MAX).then_some(numbers)
+}
+
 /// Formats a list in its shortest form.
 pub fn shown(numbers: &BTreeSet<usize>) -> String {
     let mut ranges: Vec<(usize, usize)> = Vec::new();
@@ -52,6 +62,15 @@ mod tests {
         }
         for strange in ["3-1", "x", "0-", "-1", "0-99999999999", "0-70000", "1 2"] {
             assert_eq!(parse(strange), None, "{strange:?}");
+        }
+    }
+
+    #[test]
+    fn masks_have_their_highest_word_first() {
+        assert_eq!(parse_mask("1,80000005\n"), Some([0, 2, 31, 32].into()));
+        assert_eq!(parse_mask("00"), Some([].into()));
+        for strange in ["", "0-3", "1,,1", "100000000", &format!("1{}", ",0".repeat(256))] {
+            assert_eq!(parse_mask(strange), None, "{strange:?}");
         }
     }
 }

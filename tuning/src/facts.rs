@@ -76,12 +76,22 @@ pub struct Node {
     pub number: usize,
     /// Its online CPUs; empty for a memory-only node.
     pub cpus: BTreeSet<usize>,
+    /// Offline CPUs that the kernel still lists for it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub offline: BTreeSet<usize>,
     /// Its memory, in bytes.
     pub memory_bytes: Option<u64>,
     /// Its free memory.
     pub free_bytes: Option<u64>,
     /// The distance to each node; 10 is local.
     pub distances: Vec<u32>,
+}
+
+impl Node {
+    /// Its CPUs as the kernel lists them, which is what the server compares with a plan.
+    pub fn listed_cpus(&self) -> BTreeSet<usize> {
+        &self.cpus | &self.offline
+    }
 }
 
 /// What a process may use.

@@ -33,7 +33,7 @@ pub fn foreign(plan: &Plan, facts: &HostLimits) -> Option<String> {
     let online = cpus::shown(&facts.cpus.iter().map(|cpu| cpu.number).collect());
     let different = plan.nodes.iter().find_map(|node| {
         let here = facts.nodes.iter().find(|here| here.number == node.number);
-        match here.map(|here| cpus::shown(&here.cpus)) {
+        match here.map(|here| cpus::shown(&here.listed_cpus())) {
             None => Some(format!("there is no node {}", node.number)),
             Some(here) if here != node.cpus => {
                 Some(format!("node {} has CPUs {here}, and the plan says {}", node.number, node.cpus))

@@ -157,7 +157,7 @@ fn nodes(proposal: &mut Proposal, facts: &HostLimits, _: &Options, _: &Roles) {
         // incomplete one.
         return;
     }
-    let node = |node: &crate::facts::Node| Node { number: node.number, cpus: crate::cpus::shown(&node.cpus) };
+    let node = |node: &crate::facts::Node| Node { number: node.number, cpus: crate::cpus::shown(&node.listed_cpus()) };
     proposal.plan.nodes = facts.nodes.iter().map(node).collect();
     proposal.reason("node", "The topology of this host. The server refuses this plan on a different one.");
 }

@@ -73,7 +73,7 @@ pub fn read(tree: &Tree) -> HostLimits {
     HostLimits {
         kernel: tree.text("proc/sys/kernel/osrelease"),
         processor: processors::name(tree),
-        offline: processors::list(tree, "sys/devices/system/cpu/offline"),
+        offline: processors::offline(tree),
         limits: limits::read(tree),
         huge_pages: huge_pages(tree),
         nics: nics::read(tree),

@@ -27,8 +27,22 @@ const ARM_CORES: [(&str, &str, &str); 8] = [
 ];
 
 /// Reads a file that holds a CPU list; empty if there is no such file.
-pub fn list(tree: &Tree, path: &str) -> BTreeSet<usize> {
+fn list(tree: &Tree, path: &str) -> BTreeSet<usize> {
     tree.text(path).and_then(|text| cpus::parse(&text)).unwrap_or_default()
+}
+
+/// Reads a set of CPUs from the file `list_name`, or from the mask that older kernels have instead.
+fn list_or_mask(tree: &Tree, directory: &str, list_name: &str, mask_name: &str) -> BTreeSet<usize> {
+    let listed = tree.text(&format!("{directory}/{list_name}")).and_then(|text| cpus::parse(&text));
+    listed.or_else(|| cpus::parse_mask(&tree.text(&format!("{directory}/{mask_name}"))?)).unwrap_or_default()
+}
+
+/// The CPUs that are present but offline. The kernel's list also has the empty slots for hot-plugged CPUs.
+pub fn offline(tree: &Tree) -> BTreeSet<usize> {
+    let present = list(tree, &format!("{CPU_DIRECTORY}/present"));
+    let mut offline = list(tree, &format!("{CPU_DIRECTORY}/offline"));
+    offline.retain(|number| present.is_empty() || present.contains(number));
+    offline
 }
 
 /// All CPUs that are online.
@@ -36,9 +50,11 @@ pub fn cpus(tree: &Tree, nodes: &[Node]) -> Vec<Cpu> {
     let isolated = list(tree, &format!("{CPU_DIRECTORY}/isolated"));
     // This file contains "(null)" if no CPU is tickless, which is read as an empty list.
     let tickless = list(tree, &format!("{CPU_DIRECTORY}/nohz_full"));
-    let cpu = |number| {
+    let online = online(tree);
+    let cpu = |&number: &usize| {
         let directory = format!("{CPU_DIRECTORY}/cpu{number}");
-        let mut siblings = list(tree, &format!("{directory}/topology/thread_siblings_list"));
+        let mut siblings = list_or_mask(tree, &directory, "topology/thread_siblings_list", "topology/thread_siblings");
+        siblings.retain(|sibling| online.contains(sibling));
         siblings.insert(number);
         let (cache_mates, cache_bytes) = last_cache(tree, &directory);
         Cpu {
@@ -53,7 +69,7 @@ pub fn cpus(tree: &Tree, nodes: &[Node]) -> Vec<Cpu> {
             governor: tree.text(&format!("{directory}/cpufreq/scaling_governor")),
         }
     };
-    online(tree).into_iter().map(cpu).collect()
+    online.iter().map(cpu).collect()
 }
 
 /// The online CPUs according to /sys, or /proc/cpuinfo if /sys lists none.
@@ -62,14 +78,22 @@ fn online(tree: &Tree) -> BTreeSet<usize> {
     // Add each node's CPUs: in containers, lxcfs fakes the `online` file, but not the per-node lists or the process's
     // affinity.
     for number in node_numbers(tree) {
-        listed.extend(list(tree, &format!("{NODE_DIRECTORY}/node{number}/cpulist")));
+        listed.extend(node_cpus(tree, number));
     }
-    if !listed.is_empty() {
-        return listed;
+    if listed.is_empty() {
+        let text = tree.text("proc/cpuinfo").unwrap_or_default();
+        let numbers = text.lines().filter_map(|line| value(line, "processor")?.parse::<usize>().ok());
+        listed.extend(numbers.filter(|&number| number <= cpus::NUMBER_MAX));
     }
-    let text = tree.text("proc/cpuinfo").unwrap_or_default();
-    let numbers = text.lines().filter_map(|line| value(line, "processor")?.parse().ok());
-    numbers.filter(|&number| number <= cpus::NUMBER_MAX).collect()
+    // Some kernels, such as those for POWER, keep offline CPUs in the per-node lists.
+    let offline = list(tree, &format!("{CPU_DIRECTORY}/offline"));
+    let is_off = |number: &usize| tree.number(&format!("{CPU_DIRECTORY}/cpu{number}/online")) == Some(0_u8);
+    listed.retain(|number| !offline.contains(number) && !is_off(number));
+    listed
+}
+
+fn node_cpus(tree: &Tree, number: usize) -> BTreeSet<usize> {
+    list_or_mask(tree, &format!("{NODE_DIRECTORY}/node{number}"), "cpulist", "cpumap")
 }
 
 /// The CPUs that share the cache of the highest level, and its size.
@@ -80,24 +104,26 @@ fn last_cache(tree: &Tree, cpu_directory: &str) -> (BTreeSet<usize>, Option<u64>
     let Some((_, directory)) = levels.max() else { return Default::default() };
     let size = tree.text(&format!("{directory}/size"));
     let kib = size.and_then(|size| size.strip_suffix('K')?.parse::<u64>().ok());
-    (list(tree, &format!("{directory}/shared_cpu_list")), kib.and_then(|kib| kib.checked_mul(1024)))
+    (list_or_mask(tree, &directory, "shared_cpu_list", "shared_cpu_map"), kib.and_then(|kib| kib.checked_mul(1024)))
 }
 
 /// The NUMA nodes; a single one with everything if the host reports none.
 pub fn nodes(tree: &Tree) -> Vec<Node> {
-    let numbers = node_numbers(tree);
+    let (numbers, online) = (node_numbers(tree), online(tree));
     if numbers.is_empty() {
         let memory = tree.text("proc/meminfo").unwrap_or_default();
         let (memory_bytes, free_bytes) = (bytes(&memory, "MemTotal:"), bytes(&memory, "MemFree:"));
-        return vec![Node { number: 0, cpus: online(tree), memory_bytes, free_bytes, distances: Vec::new() }];
+        return vec![Node { cpus: online, memory_bytes, free_bytes, ..Node::default() }];
     }
     let node = |number| {
         let directory = format!("{NODE_DIRECTORY}/node{number}");
         let memory = tree.text(&format!("{directory}/meminfo")).unwrap_or_default();
         let distances = tree.text(&format!("{directory}/distance")).unwrap_or_default();
+        let (cpus, offline) = node_cpus(tree, number).into_iter().partition(|cpu| online.contains(cpu));
         Node {
             number,
-            cpus: list(tree, &format!("{directory}/cpulist")),
+            cpus,
+            offline,
             memory_bytes: bytes(&memory, "MemTotal:"),
             free_bytes: bytes(&memory, "MemFree:"),
             distances: distances.split_whitespace().map_while(|distance| distance.parse().ok()).collect(),

@@ -7,3 +7,4 @@ mod disk;
 mod hosts;
 mod plan;
 mod probe;
+mod topologies;

@@ -22,22 +22,22 @@ use crate::hosts;
 
 const GIB: u64 = 1 << 30;
 
-fn facts(host: &str) -> HostLimits {
+pub fn facts(host: &str) -> HostLimits {
     let (_, tree) = hosts::all().into_iter().find(|(name, _)| *name == host).unwrap();
     probe::read(&tree)
 }
 
-fn plan(facts: &HostLimits, options: &Options) -> Plan {
+pub fn plan(facts: &HostLimits, options: &Options) -> Plan {
     propose(facts, options).unwrap().plan
 }
 
-fn loops(plan: &Plan) -> BTreeSet<usize> {
+pub fn loops(plan: &Plan) -> BTreeSet<usize> {
     let cpus: BTreeSet<usize> = plan.cores.iter().map(|core| core.cpu).collect();
     assert_eq!(cpus.len(), plan.cores.len(), "no CPU has two event loops");
     cpus
 }
 
-fn irq_cpus(plan: &Plan) -> BTreeSet<usize> {
+pub fn irq_cpus(plan: &Plan) -> BTreeSet<usize> {
     plan.irqs.iter().flat_map(|irq| cpus::parse(&irq.cpus).unwrap()).collect()
 }
 
@@ -59,7 +59,7 @@ fn each_host_has_its_plan() {
 }
 
 /// Loads a plan with the server's own reader.
-fn loaded(plan: &str) -> Loaded {
+pub fn loaded(plan: &str) -> Loaded {
     let read = |_: &Path| Ok(FileText { text: plan.to_owned(), mode: 0o644 });
     let args = ["pinion", "--plan", "plan.toml"].map(OsString::from);
     let host = settings::HostLimits { memory_bytes: 512 * GIB, clients_max: 100_000, cpus: 256 };

@@ -15,7 +15,7 @@ use tuning::tree::Tree;
 
 use crate::hosts;
 
-fn files(host: &str) -> BTreeMap<String, String> {
+pub fn files(host: &str) -> BTreeMap<String, String> {
     let (_, tree) = hosts::all().into_iter().find(|(name, _)| *name == host).unwrap();
     let Tree::Files(files) = tree else { panic!("{host} is composed") };
     files
