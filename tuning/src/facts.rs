@@ -61,6 +61,8 @@ pub struct Cpu {
     pub cache_mates: BTreeSet<usize>,
     /// Bytes of that cache.
     pub cache_bytes: Option<u64>,
+    /// The speed of its kind of core, in percent of the fastest kind on the host.
+    pub speed: Option<u8>,
     /// Kept free of other processes (`isolcpus`).
     pub is_isolated: bool,
     /// Runs without timer ticks while it has a single thread (`nohz_full`).

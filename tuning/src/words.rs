@@ -19,6 +19,11 @@ pub fn size(bytes: u64) -> String {
     format!("{} {unit}", value.strip_suffix(".0").unwrap_or(&value))
 }
 
+/// Formats the size of a NUMA node's memory.
+pub fn memory_size(bytes: u64) -> String {
+    if bytes == 0 { "no memory".to_owned() } else { size(bytes) }
+}
+
 /// Prints to standard output.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! Chooses the cores that run event loops and those that serve network interrupts.
 //!
 //! ```text
-//! CPUs that are allowed --siblings--> cores, the nearest to the network card first, those with one cache together
+//! CPUs that are allowed --siblings--> cores: fast ones first, then those near the network card, cache by cache
 //!                                       | 1 of 4, if there are 8 or more      | the rest
 //!                                       v                                     v
 //!                                 interrupts, on all of its threads     an event loop on its first thread
@@ -14,6 +14,7 @@
 //!
 //! Absent on purpose: which interrupt goes to which CPU (`irqs`).
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::cpus;
@@ -34,6 +35,8 @@ const LOOPS_PER_IRQ_CORE: usize = 4;
 const LOOP_BYTES_MIN: u64 = 8 << 20;
 /// The NUMA distance of a node to itself.
 const HERE: u32 = 10;
+/// The distance to another node, if the host does not report it.
+const REMOTE: u32 = 20;
 
 /// A core, with those of its hardware threads that may be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +49,10 @@ pub struct Core {
     pub cache: usize,
     /// The NUMA distance from the network card's node to this core's node.
     pub distance: u32,
+    /// Its speed, in percent of the fastest core's; 100 if unknown.
+    pub speed: u8,
+    /// False if its node has no memory that this process may use.
+    pub has_memory: bool,
     /// Kept free of other processes.
     pub is_isolated: bool,
 }
@@ -166,8 +173,8 @@ pub fn assign(facts: &HostLimits, options: &Options) -> Result<Roles, String> {
     Ok(Roles { loops, irq_cores, interrupts, core_count, bound })
 }
 
-/// Groups `cpus` into physical cores. Sorts isolated ones first, then by distance from `homes` (the network cards' NUMA
-/// nodes), then by last-level cache.
+/// Groups `cpus` into physical cores. Sorts isolated ones first, then fast ones, then those with local memory, then by
+/// distance from `homes` (the network cards' NUMA nodes), then by last-level cache.
 fn cores(facts: &HostLimits, cpus: &BTreeSet<usize>, homes: &[usize]) -> Vec<Core> {
     let mut seen = BTreeSet::new();
     let mut cores = Vec::new();
@@ -177,23 +184,31 @@ fn cores(facts: &HostLimits, cpus: &BTreeSet<usize>, homes: &[usize]) -> Vec<Cor
         }
         let siblings: Vec<usize> =
             cpu.siblings.intersection(cpus).copied().filter(|&other| seen.insert(other)).collect();
+        let node = facts.nodes.iter().find(|node| Some(node.number) == cpu.node);
         cores.push(Core {
             cpus: std::iter::once(cpu.number).chain(siblings).collect(),
             node: cpu.node,
             cache: cpu.cache_mates.first().copied().unwrap_or(0),
             distance: distance(facts, homes, cpu.node),
+            speed: cpu.speed.unwrap_or(100),
+            has_memory: node.is_none_or(|node| memory::node_bytes(facts, node) != Some(0)),
             is_isolated: cpu.is_isolated,
         });
     }
-    cores.sort_by_key(|core| (!core.is_isolated, core.distance, core.node, core.cache, core.cpus[0]));
+    cores.sort_by_key(|core| {
+        (!core.is_isolated, Reverse(core.speed), !core.has_memory, core.distance, core.node, core.cache, core.cpus[0])
+    });
     cores
 }
 
 /// The NUMA distance to `node` from the nearest of `homes`, the nodes of the network cards.
 fn distance(facts: &HostLimits, homes: &[usize], node: Option<usize>) -> u32 {
-    let Some(place) = facts.nodes.iter().position(|other| Some(other.number) == node) else { return HERE };
+    if homes.is_empty() || node.is_some_and(|node| homes.contains(&node)) {
+        return HERE;
+    }
+    let place = facts.nodes.iter().position(|other| Some(other.number) == node);
     let homes = facts.nodes.iter().filter(|home| homes.contains(&home.number));
-    homes.filter_map(|home| home.distances.get(place)).min().copied().unwrap_or(HERE)
+    homes.filter_map(|home| home.distances.get(place?)).min().copied().unwrap_or(REMOTE)
 }
 
 fn interrupts(facts: &HostLimits, options: &Options, cards: &Cards<'_>, has_spare: bool) -> Interrupts {
@@ -216,9 +231,11 @@ fn irq_core_count(options: &Options, cards: &Cards<'_>, core_count: usize, has_o
     options.irq_cores.unwrap_or(count)
 }
 
-/// Picks `count` cores for interrupts, nearest to the network cards first. It takes at most half of a node's cores if
-/// it can, so that some event loops are near the cards too.
+/// Picks `count` cores for interrupts, nearest to the network cards first. It takes a node's slowest cores, and at most
+/// half of them if it can, so that some event loops are near the cards too.
 fn nearest(cores: &[Core], count: usize, card_nodes: usize) -> Vec<Core> {
+    let mut cores = cores.to_vec();
+    cores.sort_by_key(|core| (core.distance, core.node, core.is_isolated, core.speed));
     let mut nodes: Vec<(u32, Option<usize>)> = cores.iter().map(|core| (core.distance, core.node)).collect();
     nodes.dedup();
     let mut chosen: Vec<Core> = Vec::new();
@@ -250,6 +267,17 @@ fn loop_count(facts: &HostLimits, options: &Options, cores: &[Core]) -> Result<(
     match options.cores {
         Some(count) if count > most => Err(format!("--cores {count}: {why}; use {most} or fewer")),
         Some(count) => Ok((count, (count < cores.len()).then(|| "that many were requested".to_owned()))),
-        None => Ok((most.min(cores.len()), (most < cores.len()).then_some(why))),
+        None => Ok(match worthwhile_count(&cores[..most.min(cores.len())]) {
+            count if count < most.min(cores.len()) => (count, Some("the slower cores would hold back the rest".into())),
+            count => (count, (count < cores.len()).then_some(why)),
+        }),
     }
+}
+
+/// How many of the first cores give the highest throughput. Each event loop owns an equal share of the keys, so all of
+/// them run at the pace of the slowest.
+fn worthwhile_count(cores: &[Core]) -> usize {
+    let throughput =
+        |count: &usize| count * cores[..*count].iter().map(|core| core.speed.into()).min().unwrap_or(0_usize);
+    (1..=cores.len()).max_by_key(throughput).unwrap_or(0)
 }

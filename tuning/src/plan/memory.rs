@@ -46,7 +46,7 @@ pub fn reserved_bytes(facts: &HostLimits) -> u64 {
 
 /// A node's usable memory: its total minus an equal share of the reserved huge pages, which the kernel usually spreads
 /// evenly. 0 if this process may not use the node.
-fn node_bytes(facts: &HostLimits, node: &Node) -> Option<u64> {
+pub fn node_bytes(facts: &HostLimits, node: &Node) -> Option<u64> {
     if facts.limits.nodes.as_ref().is_some_and(|allowed| !allowed.contains(&node.number)) {
         return Some(0);
     }

@@ -211,7 +211,28 @@ fn event_loops(proposal: &mut Proposal, facts: &HostLimits, _: &Options, roles: 
     if roles.loops.iter().any(|(_, core)| core.is_isolated) {
         text.push_str(" Isolated CPUs come first, as the kernel puts nothing else there.");
     }
-    proposal.tell("Event loops", text);
+    proposal.tell("Event loops", text + &unequal_cores(facts, roles));
+}
+
+/// Explains how slow cores and nodes without memory affected the choice; empty if the host has neither.
+fn unequal_cores(facts: &HostLimits, roles: &Roles) -> String {
+    let mut text = String::new();
+    if facts.cpus.iter().any(|cpu| cpu.speed.is_some_and(|speed| speed < 100)) {
+        text.push_str(
+            " Fast cores come first: event loops own equal shares of the keys, so the slowest sets the pace.",
+        );
+        let slow_count = roles.loops.iter().filter(|(_, core)| core.speed < 100).count();
+        if (1..roles.loops.len()).contains(&slow_count) {
+            text.push_str(&format!(
+                " Slower cores run {slow_count} of them; if latency matters more than throughput, use --cores {}.",
+                roles.loops.len() - slow_count
+            ));
+        }
+    }
+    if facts.nodes.iter().any(|node| !node.cpus.is_empty() && memory::node_bytes(facts, node) == Some(0)) {
+        text.push_str(" Cores on nodes without memory come last, as all of their memory is remote.");
+    }
+    text
 }
 
 /// How many cores and how many last-level caches have event loops.

@@ -18,6 +18,7 @@ mod nics;
 mod problems;
 mod processors;
 mod ring;
+mod speeds;
 mod text;
 
 use std::path::{Path, PathBuf};

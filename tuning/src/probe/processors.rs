@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cpus;
 use crate::facts::{Cpu, Node};
+use crate::probe::speeds;
 use crate::tree::Tree;
 
 const CPU_DIRECTORY: &str = "sys/devices/system/cpu";
@@ -51,6 +52,7 @@ pub fn cpus(tree: &Tree, nodes: &[Node]) -> Vec<Cpu> {
     // This file contains "(null)" if no CPU is tickless, which is read as an empty list.
     let tickless = list(tree, &format!("{CPU_DIRECTORY}/nohz_full"));
     let online = online(tree);
+    let speeds = speeds::read(tree, &online);
     let cpu = |&number: &usize| {
         let directory = format!("{CPU_DIRECTORY}/cpu{number}");
         let mut siblings = list_or_mask(tree, &directory, "topology/thread_siblings_list", "topology/thread_siblings");
@@ -64,6 +66,7 @@ pub fn cpus(tree: &Tree, nodes: &[Node]) -> Vec<Cpu> {
             siblings,
             cache_mates,
             cache_bytes,
+            speed: speeds.get(&number).copied(),
             is_isolated: isolated.contains(&number),
             is_tickless: tickless.contains(&number),
             governor: tree.text(&format!("{directory}/cpufreq/scaling_governor")),

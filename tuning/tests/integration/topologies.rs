@@ -5,7 +5,7 @@ use tuning::plan::{Options, foreign};
 use tuning::tree::Tree;
 use tuning::{cpus, probe};
 
-use crate::plan::{loops, plan};
+use crate::plan::{facts, irq_cpus, loops, plan};
 use crate::probe::files;
 
 const CPU: &str = "sys/devices/system/cpu";
@@ -15,6 +15,16 @@ fn changed<P: Into<String>, T: Into<String>>(host: &str, changes: impl IntoItera
     let mut files = files(host);
     files.extend(changes.into_iter().map(|(path, text)| (path.into(), text.into())));
     probe::read(&Tree::Files(files))
+}
+
+/// The CPUs of the event loops, and those of the interrupts.
+fn roles(facts: &HostLimits, options: &Options) -> [String; 2] {
+    let plan = plan(facts, options);
+    [cpus::shown(&loops(&plan)), cpus::shown(&irq_cpus(&plan))]
+}
+
+fn cores(count: usize) -> Options {
+    Options { cores: Some(count), ..Options::default() }
 }
 
 /// Regression test: the plan put event loops on offline CPUs.
@@ -37,5 +47,36 @@ fn masks_stand_in_for_missing_lists() {
         (format!("{topology}/thread_siblings_list"), ""),
         (format!("{topology}/thread_siblings"), "2,00000000,00000002"),
     ];
-    assert_eq!(changed("xeon_snc", changes), probe::read(&crate::hosts::xeon_snc()));
+    assert_eq!(changed("xeon_snc", changes), facts("xeon_snc"));
+}
+
+#[test]
+fn event_loops_get_fast_cores_and_interrupts_slow_ones() {
+    assert_eq!(roles(&facts("laptop"), &cores(6)), ["0,2,4,6,8,10", "12"]);
+    let capacities = |fast_from: usize, slow: u32| {
+        let capacity = move |cpu| if cpu < fast_from { slow } else { 1024 };
+        changed("graviton", (0..64).map(|cpu| (format!("{CPU}/cpu{cpu}/cpu_capacity"), capacity(cpu).to_string())))
+    };
+    assert_eq!(roles(&capacities(60, 700), &cores(4)), ["60-63", "0"]);
+    // By default, slow cores run event loops only if that raises the throughput.
+    assert_eq!(roles(&capacities(32, 800), &Options::default()), ["16-63", "0-15"]);
+    assert_eq!(roles(&capacities(32, 600), &Options::default()), ["32-63", "0-15"]);
+    // A few percent make no other kind of core.
+    assert_eq!(roles(&capacities(60, 990), &cores(4)), ["1-4", "0"]);
+}
+
+#[test]
+fn speeds_are_unknown_unless_all_cpus_have_a_rating() {
+    let changes = ["cpu_capacity", "cpufreq/cpuinfo_max_freq"].map(|file| (format!("{CPU}/cpu3/{file}"), "0"));
+    assert!(changed("laptop", changes).cpus.iter().all(|cpu| cpu.speed.is_none()));
+}
+
+#[test]
+fn cores_without_local_memory_come_last() {
+    let mut facts = facts("xeon_snc");
+    // The network card's node.
+    facts.nodes[2].memory_bytes = Some(0);
+    assert_eq!(roles(&facts, &cores(8)), ["48-55", "32-33,96-97"]);
+    assert_eq!(plan(&facts, &cores(8)).memory.bind, Some(true));
+    assert!(probe::text(&facts, false).contains("node 2   no memory"));
 }

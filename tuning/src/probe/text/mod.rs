@@ -15,7 +15,7 @@ use console::Style;
 use crate::cpus;
 use crate::facts::{Cpu, Disk, HostLimits, HugePages, IoUring, Limits, Nic, Node};
 use crate::probe::problems::problems;
-use crate::words::{counted, size};
+use crate::words::{counted, memory_size, size};
 use interrupts::runs;
 use table::{Table, printable};
 use unknown::unknown;
@@ -77,16 +77,22 @@ fn processors(facts: &HostLimits) -> Table {
     for node in facts.nodes.iter().filter(|node| node.cpus.is_empty()) {
         table.row(node_row(node, String::new(), "no CPUs".to_owned()));
     }
+    let speeds: BTreeSet<u8> = facts.cpus.iter().filter_map(|cpu| cpu.speed).collect();
+    for &speed in speeds.iter().rev().filter(|_| speeds.len() > 1) {
+        let of_kind: Vec<&Cpu> = facts.cpus.iter().filter(|cpu| cpu.speed == Some(speed)).collect();
+        table.row([format!("{speed}% speed"), String::new(), core_count(&of_kind), threads(&of_kind)]);
+    }
     table
 }
 
 fn node_row(node: &Node, cores: String, threads: String) -> [String; 5] {
-    let mut remarks: Vec<String> = node.free_bytes.map(|bytes| format!("{} free", size(bytes))).into_iter().collect();
+    let free_bytes = node.free_bytes.filter(|_| node.memory_bytes != Some(0));
+    let mut remarks: Vec<String> = free_bytes.map(|bytes| format!("{} free", size(bytes))).into_iter().collect();
     if node.distances.len() > 1 {
         let distances: Vec<String> = node.distances.iter().map(u32::to_string).collect();
         remarks.push(format!("distances {}", distances.join(" ")));
     }
-    let memory = node.memory_bytes.map(size).unwrap_or_default();
+    let memory = node.memory_bytes.map(memory_size).unwrap_or_default();
     [format!("  node {}", node.number), memory, cores, threads, remarks.join(", ")]
 }
 

@@ -20,6 +20,7 @@ pub fn all() -> Vec<(&'static str, Tree)> {
         ("graviton", graviton()),
         ("small_vm", small_vm()),
         ("container", container()),
+        ("laptop", laptop()),
     ]
 }
 
@@ -251,5 +252,49 @@ pub fn container() -> Tree {
     host.write("sys/fs/cgroup/cpu.max", "250000 100000");
     host.write("sys/fs/cgroup/cpuset.cpus.effective", "8-9,40-41");
     host.write("sys/fs/cgroup/memory.max", "8589934592");
+    host.tree()
+}
+
+/// A laptop with 6 performance cores of two threads each, two of which boost higher, and 8 efficiency cores.
+pub fn laptop() -> Tree {
+    let mut host = Host::new("6.12.9-amd64");
+    host.processor(&Processor {
+        model: "13th Gen Intel(R) Core(TM) i7-13700H",
+        sockets: 1,
+        cores: 20,
+        threads: 1,
+        cores_per_cache: 20,
+        cache_kib: 24_576,
+        governor: Some("powersave"),
+    });
+    for cpu in 0..20 {
+        let directory = format!("sys/devices/system/cpu/cpu{cpu}");
+        let mhz = match cpu {
+            4..8 => 5000,
+            0..12 => 4800,
+            _ => 3700,
+        };
+        host.write(format!("{directory}/cpu_capacity"), 1024);
+        host.write(format!("{directory}/cpufreq/cpuinfo_max_freq"), mhz * 1000);
+        if cpu < 12 {
+            host.write(format!("{directory}/topology/thread_siblings_list"), format!("{}-{}", cpu & !1, cpu | 1));
+        }
+    }
+    host.nodes(&["0-19"], 32, |_, _| 10);
+    host.nic(&Nic {
+        name: "enp0s31f6",
+        address: "0000:00:1f.6",
+        node: -1,
+        driver: "e1000e",
+        speed_mbit: 1000,
+        is_up: true,
+        queues: 1,
+        first_irq: 170,
+        interrupts: vec![("enp0s31f6".to_owned(), "0-19".to_owned())],
+    });
+    let disk = Disk { model: "WD PC SN810", sectors: 2_000_409_264, depth: 1023, node: -1, ..Disk::default() };
+    host.disk(&Disk { name: "nvme0n1", number: "259:0", ..disk });
+    host.mount("259:0", "/", "/", "ext4", "/dev/nvme0n1");
+    host.process(&Process { cpus: "0-19", locked: "8388608", open_files: "524288", cgroup: "/user.slice" });
     host.tree()
 }
