@@ -124,7 +124,7 @@ pub fn is_shared(facts: &HostLimits) -> bool {
 /// # Errors
 /// One line if the host cannot satisfy an option.
 pub fn assign(facts: &HostLimits, options: &Options) -> Result<Roles, String> {
-    let cards = Cards::of(facts);
+    let cards = Cards::of(facts, options);
     let allowed = allowed(facts);
     let mut cores = cores(facts, &allowed, &cards.nodes());
     if cores.is_empty() {

@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! - Each queue has one CPU, so that a connection's packets stay in order and in one cache.
+//! - An interrupt is placed once, even if the ports of a card share it.
 //! - Interrupts that belong to no queue fire rarely, and may go to any of the CPUs that serve the card's queues.
 //!
 //! Absent on purpose: NVMe interrupts. The kernel manages them per CPU, and they cannot be moved.
@@ -11,7 +12,7 @@ use std::collections::BTreeSet;
 use crate::cpus;
 use crate::facts::{HostLimits, Irq, Nic};
 use crate::plan::cores::{Core, Interrupts, Roles};
-use crate::plan::format;
+use crate::plan::{Options, format};
 
 /// The words that precede the queue number in the interrupt names of various drivers.
 const QUEUE_NAMES: [&str; 8] = ["comp", "rx", "tx", "input", "output", "ntfy-blk", "mana_q", "-fp-"];
@@ -20,38 +21,66 @@ const QUEUE_NAMES: [&str; 8] = ["comp", "rx", "tx", "input", "output", "ntfy-blk
 pub struct Cards<'a> {
     /// All of them.
     pub all: Vec<&'a Nic>,
-    /// The fastest cards, which are assumed to carry the cache's traffic.
+    /// The cards that carry the cache's traffic: those of `--nic`, or else the fastest.
     pub main: Vec<&'a Nic>,
 }
 
 impl<'a> Cards<'a> {
     /// Finds a host's cards.
-    pub fn of(facts: &'a HostLimits) -> Cards<'a> {
-        let all: Vec<&Nic> = facts.nics.iter().filter(|nic| nic.is_up != Some(false) && !nic.irqs.is_empty()).collect();
+    pub fn of(facts: &'a HostLimits, options: &Options) -> Cards<'a> {
+        let is_named = |nic: &Nic| options.nic.contains(&nic.name);
+        let is_used = |nic: &&Nic| (nic.is_up != Some(false) || is_named(nic)) && !nic.irqs.is_empty();
+        let all: Vec<&Nic> = facts.nics.iter().filter(is_used).collect();
         let fastest = all.iter().map(|nic| nic.speed_mbit).max().flatten();
-        let main = all.iter().copied().filter(|nic| nic.speed_mbit == fastest).collect();
+        let main = if options.nic.is_empty() {
+            all.iter().copied().filter(|nic| nic.speed_mbit == fastest).collect()
+        } else {
+            facts.nics.iter().filter(|nic| is_named(nic)).collect()
+        };
         Cards { all, main }
     }
 
-    /// The NUMA nodes of the fastest cards.
+    /// The NUMA nodes of the main cards.
     pub fn nodes(&self) -> Vec<usize> {
         let nodes: BTreeSet<usize> = self.main.iter().filter_map(|nic| nic.node).collect();
         nodes.into_iter().collect()
     }
 
-    /// The queue count of the fastest cards, which bounds the useful number of interrupt CPUs.
+    /// The queue count of the main cards, which bounds the useful number of interrupt CPUs.
     pub fn queue_count(&self) -> usize {
-        self.main.iter().map(|card| card.queues.clamp(1, card.irqs.len())).sum()
+        self.main.iter().map(|card| card.queues.max(1).min(card.irqs.len())).sum()
     }
 }
 
-/// The queue in a name such as `mlx5_comp3@pci:0000:81:00.0`, `eth0-TxRx-3` or `virtio0-input.3`.
-fn queue(irq: &Irq) -> Option<usize> {
+/// Checks that each `--nic` names a card.
+///
+/// # Errors
+/// One line that lists the host's cards.
+pub fn check_names(facts: &HostLimits, options: &Options) -> Result<(), String> {
+    let names: Vec<&str> = facts.nics.iter().map(|nic| nic.name.as_str()).collect();
+    match options.nic.iter().find(|name| !names.contains(&name.as_str())) {
+        None => Ok(()),
+        Some(name) if names.is_empty() => Err(format!("--nic {name}: no network card is visible here; omit --nic")),
+        Some(name) => Err(format!(
+            "--nic {name}: no such network card; choose from {} (for a bond, bridge or VLAN, name its ports)",
+            names.join(", ")
+        )),
+    }
+}
+
+/// The queue in a name such as `mlx5_comp3@pci:0000:81:00.0`, `eth0-TxRx-3`, `virtio0-input.3`, or the name of the
+/// `card` with a number.
+fn queue(card: &str, irq: &Irq) -> Option<usize> {
     let name = irq.name.as_deref()?.split('@').next()?.to_lowercase();
     let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
-    let number = name[stem.len()..].parse().ok()?;
+    let number: usize = name[stem.len()..].parse().ok()?;
     let kind = stem.trim_end_matches(['-', '.']);
-    QUEUE_NAMES.iter().any(|name| kind.ends_with(name.trim_end_matches('-'))).then_some(number)
+    if kind == "mlx4" {
+        // Its vector 0 is for asynchronous events.
+        return number.checked_sub(1);
+    }
+    let is_queue = QUEUE_NAMES.iter().any(|name| kind.ends_with(name.trim_end_matches('-')));
+    (is_queue || kind.eq_ignore_ascii_case(card)).then_some(number)
 }
 
 /// True unless the interrupt is for transmission only.
@@ -62,19 +91,21 @@ fn receives(irq: &Irq) -> bool {
 
 /// Assigns the interrupts. Returns the CPUs of each interrupt, and, keyed by an event loop's CPU, the queues that are
 /// served on its core.
-pub fn place(facts: &HostLimits, roles: &Roles) -> (Vec<format::Irq>, Vec<(usize, String)>) {
+pub fn place(facts: &HostLimits, options: &Options, roles: &Roles) -> (Vec<format::Irq>, Vec<(usize, String)>) {
     if matches!(roles.interrupts, Interrupts::Hidden | Interrupts::Left) {
         return Default::default();
     }
     let mut irqs = Vec::new();
     let mut queues: Vec<(usize, String)> = Vec::new();
-    let cards = Cards::of(facts);
+    let (cards, mut placed) = (Cards::of(facts, options), BTreeSet::new());
     for card in &cards.all {
         let places = places(roles, card.node, &cards.nodes());
         let all = cpus::shown(&places.iter().map(|(cpu, _)| *cpu).collect());
-        for irq in &card.irqs {
+        // A driver may allocate more vectors than it uses. The others have no name, and cannot be moved.
+        let has_names = card.irqs.iter().any(|irq| irq.name.is_some());
+        for irq in card.irqs.iter().filter(|irq| (irq.name.is_some() || !has_names) && placed.insert(irq.number)) {
             let place = |cpus| format::Irq { number: irq.number, name: irq.name.clone(), cpus };
-            let Some(queue) = queue(irq) else {
+            let Some(queue) = queue(&card.name, irq) else {
                 irqs.push(place(all.clone()));
                 continue;
             };
@@ -135,10 +166,14 @@ mod tests {
             ("bnx2x-eth0-fp-4", Some(4)),
             ("eth0-rx-1", Some(1)),
             ("eth0", None),
+            ("eth0-5", Some(5)),
+            ("mlx4-1@0000:03:00.0", Some(0)),
+            ("mlx4-comp-2@pci:0000:03:00.0", Some(2)),
+            ("mlx4-async@pci:0000:03:00.0", None),
         ] {
             let irq = Irq { name: Some(name.to_owned()), ..Irq::default() };
-            assert_eq!(queue(&irq), expected, "{name}");
+            assert_eq!(queue("eth0", &irq), expected, "{name}");
         }
-        assert_eq!(queue(&Irq::default()), None);
+        assert_eq!(queue("eth0", &Irq::default()), None);
     }
 }

@@ -38,7 +38,8 @@ pub(super) fn propose(proposal: &mut Proposal, facts: &HostLimits, options: &Opt
         proposal.reason("host.idle-exit-us", reason);
     }
     // With dedicated interrupt cores, every event loop would poll the same queues.
-    let has_queues = Cards::of(facts).queue_count() >= roles.loops.len() && roles.interrupts == Interrupts::Shared;
+    let has_queues =
+        Cards::of(facts, options).queue_count() >= roles.loops.len() && roles.interrupts == Interrupts::Shared;
     let is_supported = facts.kernel.as_deref().and_then(probe::version).is_some_and(|it| it >= BUSY_POLL_KERNEL_MIN);
     if has_queues && is_supported && gain.is_none() {
         let reason = "Polls the network card before sleeping, which saves an interrupt and a wake-up per request.";

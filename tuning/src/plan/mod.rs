@@ -81,6 +81,9 @@ pub struct Options {
     /// Cores dedicated to network interrupts; 0 shares them with the event loops
     #[arg(long, value_name = "N")]
     pub irq_cores: Option<usize>,
+    /// The network card that carries the cache's traffic; repeat for several. The fastest ones by default
+    #[arg(long, value_name = "NAME")]
+    pub nic: Vec<String>,
     /// The server's memory, such as 64gb; half of the host's by default
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub memory: Option<u64>,

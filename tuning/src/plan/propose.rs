@@ -85,6 +85,7 @@ pub fn propose(facts: &HostLimits, options: &Options) -> Result<Proposal, String
     if options.jitter.as_ref().is_some_and(|it| it.cpus.is_empty() || !it.cpus.iter().all(|it| is_known(it.cpu))) {
         return Err("--jitter: the file does not describe this host's CPUs; run pinion-tune jitter --json there".into());
     }
+    irqs::check_names(facts, options)?;
     let roles = cores::assign(facts, options)?;
     let mut proposal = Proposal { plan: Plan { version: VERSION, ..Plan::default() }, ..Proposal::default() };
     let steps =
@@ -162,7 +163,7 @@ fn nodes(proposal: &mut Proposal, facts: &HostLimits, _: &Options, _: &Roles) {
     proposal.reason("node", "The topology of this host. The server refuses this plan on a different one.");
 }
 
-fn event_loops(proposal: &mut Proposal, facts: &HostLimits, _: &Options, roles: &Roles) {
+fn event_loops(proposal: &mut Proposal, facts: &HostLimits, options: &Options, roles: &Roles) {
     let loop_count = roles.loops.len();
     let core = |(cpu, core): &(usize, cores::Core)| Core { cpu: *cpu, node: core.node, queue: None };
     proposal.plan.cores = roles.loops.iter().map(core).collect();
@@ -178,7 +179,7 @@ fn event_loops(proposal: &mut Proposal, facts: &HostLimits, _: &Options, roles: 
     let cores = format!("{}{quota}", counted(roles.core_count, "core"));
     proposal.reason("core", format!("{} for {cores}{threads}.{bound}", counted(loop_count, "event loop")));
     if facts.nodes.len() > 1 {
-        head_nodes(proposal, facts, roles);
+        head_nodes(proposal, facts, options, roles);
     }
     let mut text = format!(
         "An event loop owns its part of the keys and never waits, so each has its own core: {} for {cores}{threads}.",
@@ -243,8 +244,8 @@ fn caches_of(roles: &Roles) -> (usize, usize) {
 }
 
 /// Adds a comment to the plan above the first event loop of each NUMA node.
-fn head_nodes(proposal: &mut Proposal, facts: &HostLimits, roles: &Roles) {
-    let cards = Cards::of(facts);
+fn head_nodes(proposal: &mut Proposal, facts: &HostLimits, options: &Options, roles: &Roles) {
+    let cards = Cards::of(facts, options);
     for (node, count) in roles.loops_by_node() {
         let (first, core) = roles.loops.iter().find(|(_, core)| core.node == Some(node)).expect("it has some");
         let here: Vec<&str> =
@@ -259,13 +260,13 @@ fn head_nodes(proposal: &mut Proposal, facts: &HostLimits, roles: &Roles) {
 }
 
 fn interrupts(proposal: &mut Proposal, facts: &HostLimits, options: &Options, roles: &Roles) {
-    let (irqs, queues) = irqs::place(facts, roles);
+    let (irqs, queues) = irqs::place(facts, options, roles);
     for (cpu, names) in queues {
         let core = proposal.plan.cores.iter_mut().find(|core| core.cpu == cpu).expect("it is an event loop's");
         core.queue = Some(names);
     }
     proposal.plan.irqs = irqs;
-    let cards: Vec<&str> = Cards::of(facts).all.iter().map(|card| card.name.as_str()).collect();
+    let cards: Vec<&str> = Cards::of(facts, options).all.iter().map(|card| card.name.as_str()).collect();
     let cards = cards.join(" and ");
     let irq_cpus = crate::cpus::shown(&roles.irq_cores.iter().flat_map(|core| core.cpus.iter().copied()).collect());
     let threads = if roles.irq_cores.iter().any(|core| core.cpus.len() > 1) { ", on both threads" } else { "" };

@@ -1,7 +1,7 @@
 //! Probes and plans hosts that are not uniform: in their CPUs, their memory or their network cards.
 
 use tuning::facts::HostLimits;
-use tuning::plan::{Options, foreign};
+use tuning::plan::{Options, foreign, propose};
 use tuning::tree::Tree;
 use tuning::{cpus, probe};
 
@@ -79,4 +79,26 @@ fn cores_without_local_memory_come_last() {
     assert_eq!(roles(&facts, &cores(8)), ["48-55", "32-33,96-97"]);
     assert_eq!(plan(&facts, &cores(8)).memory.bind, Some(true));
     assert!(probe::text(&facts, false).contains("node 2   no memory"));
+}
+
+#[test]
+fn each_mlx4_queue_is_placed_once_and_on_one_cpu() {
+    let plan = plan(&facts("interleaved"), &Options::default());
+    let of_card: Vec<&str> = plan.irqs.iter().filter(|irq| irq.number >= 60).map(|irq| irq.cpus.as_str()).collect();
+    assert_eq!(of_card, ["1,3,5,7", "1", "3", "5", "7", "1", "3", "5", "7"]);
+}
+
+#[test]
+fn the_named_card_decides_which_cores_are_near() {
+    let mut facts = facts("interleaved");
+    let named = |name: &str| Options { nic: vec![name.to_owned()], ..cores(4) };
+    assert_eq!(roles(&facts, &cores(4)), ["3,5,7,9", "1"]);
+    assert_eq!(roles(&facts, &named("eno1")), ["2,4,6,8", "0"]);
+    let line = propose(&facts, &named("bond0")).unwrap_err();
+    assert!(line.starts_with("--nic bond0: no such network card; choose from eno1, ens2, ens2d1 ("), "{line}");
+    // Its node counts even if its interrupts are hidden.
+    facts.nics[0].irqs.clear();
+    assert_eq!(roles(&facts, &named("eno1"))[0], "0,2,4,6");
+    facts.nics.clear();
+    assert!(propose(&facts, &named("eno1")).unwrap_err().ends_with("omit --nic"));
 }

@@ -21,6 +21,7 @@ pub fn all() -> Vec<(&'static str, Tree)> {
         ("small_vm", small_vm()),
         ("container", container()),
         ("laptop", laptop()),
+        ("interleaved", interleaved()),
     ]
 }
 
@@ -296,5 +297,63 @@ pub fn laptop() -> Tree {
     host.disk(&Disk { name: "nvme0n1", number: "259:0", ..disk });
     host.mount("259:0", "/", "/", "ext4", "/dev/nvme0n1");
     host.process(&Process { cpus: "0-19", locked: "8388608", open_files: "524288", cgroup: "/user.slice" });
+    host.tree()
+}
+
+/// Two 8-core Xeons whose CPU numbers alternate between the sockets. Each socket has an SSD. The first has a slow
+/// network card, and the second an mlx4 card whose two ports share their interrupts.
+pub fn interleaved() -> Tree {
+    let mut host = Host::new("6.1.0-25-amd64");
+    host.processor(&Processor {
+        model: "Intel(R) Xeon(R) CPU E5-2667 v4",
+        sockets: 2,
+        cores: 8,
+        threads: 1,
+        cores_per_cache: 8,
+        cache_kib: 25_600,
+        governor: None,
+    });
+    let sockets = ["0,2,4,6,8,10,12,14", "1,3,5,7,9,11,13,15"];
+    for cpu in 0..16 {
+        host.write(format!("sys/devices/system/cpu/cpu{cpu}/topology/physical_package_id"), cpu % 2);
+        host.write(format!("sys/devices/system/cpu/cpu{cpu}/cache/index3/shared_cpu_list"), sockets[cpu % 2]);
+    }
+    host.nodes(&sockets, 64, |from, to| if from == to { 10 } else { 21 });
+    let anywhere = |name: String| (name, "0-15".to_owned());
+    let mut nic = Nic {
+        name: "eno1",
+        address: "0000:01:00.0",
+        node: 0,
+        driver: "igb",
+        speed_mbit: 1000,
+        is_up: true,
+        queues: 2,
+        first_irq: 40,
+        interrupts: (0..2).map(|i| anywhere(format!("eno1-TxRx-{i}"))).collect(),
+    };
+    host.nic(&nic);
+    let vectors = (1..=8).map(|i| format!("mlx4-{i}@0000:82:00.0"));
+    nic.interrupts = std::iter::once("mlx4-async@pci:0000:82:00.0".to_owned()).chain(vectors).map(anywhere).collect();
+    nic = Nic {
+        address: "0000:82:00.0",
+        node: 1,
+        driver: "mlx4_core",
+        speed_mbit: 40_000,
+        queues: 4,
+        first_irq: 60,
+        ..nic
+    };
+    for name in ["ens2", "ens2d1"] {
+        nic.name = name;
+        host.nic(&nic);
+        // A vector that the driver has not put to use.
+        host.write(format!("sys/class/net/{name}/device/msi_irqs/69"), "msix");
+    }
+    let disk = Disk { model: "INTEL SSDPE2KX020T8", sectors: 3_907_029_168, depth: 1023, ..Disk::default() };
+    for (node, name, number) in [(0, "nvme0n1", "259:0"), (1, "nvme1n1", "259:1")] {
+        host.disk(&Disk { name, number, node, ..disk });
+        host.mount(number, "/", &format!("/mnt/ssd{node}"), "xfs", &format!("/dev/{name}"));
+    }
+    host.process(&Process { cpus: "0-15", locked: "8388608", open_files: "524288", cgroup: "/user.slice" });
     host.tree()
 }
