@@ -6,7 +6,7 @@
 //!
 //! Absent on purpose: where facts come from (`probe`) and what follows from them (`plan`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,9 @@ pub struct HostLimits {
     pub swappiness: Option<u32>,
     /// `irqbalance` is running, and overrides manual interrupt affinities.
     pub moves_interrupts: bool,
+    /// Files and directories that exist but could not be read, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreadable: BTreeMap<String, String>,
 }
 
 /// One CPU, as the kernel counts them: a hardware thread.

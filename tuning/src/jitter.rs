@@ -167,7 +167,7 @@ fn measure(cpu: usize, length: Duration) -> Result<CpuJitter, String> {
         p999_us: it.value_at_quantile(0.999),
         max_us: it.max(),
     };
-    let (tree, states) = (Tree::Directory("/".into()), format!("sys/devices/system/cpu/cpu{cpu}/cpuidle"));
+    let (tree, states) = (Tree::directory("/".as_ref()), format!("sys/devices/system/cpu/cpu{cpu}/cpuidle"));
     let idle_exit_us =
         tree.names(&states).iter().filter_map(|state| tree.number(&format!("{states}/{state}/latency"))).max();
     let [normal, realtime] = &histograms;

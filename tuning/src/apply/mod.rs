@@ -51,7 +51,7 @@ pub struct Args {
 /// One line that says what is wrong and how to fix it.
 pub fn run(args: &Args) -> Result<(), String> {
     let plan = plan::read(&args.plan)?;
-    let tree = Tree::Directory(args.root.clone());
+    let tree = Tree::directory(&args.root);
     let facts = probe::read(&tree);
     if let Some(why) = plan::foreign(&plan, &facts) {
         let plan = args.plan.display();

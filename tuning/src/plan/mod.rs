@@ -106,7 +106,7 @@ pub struct Options {
 /// # Errors
 /// One line that says what is wrong and how to fix it.
 pub fn run(args: &Args) -> Result<(), String> {
-    let tree = Tree::Directory(args.root.clone());
+    let tree = Tree::directory(&args.root);
     let facts: HostLimits = match &args.facts {
         Some(file) => read_json(file, "pinion-tune probe --json")?,
         None => probe::read(&tree),

@@ -57,7 +57,7 @@ pub fn run(args: &Args) -> Result<(), String> {
             root.display()
         ));
     }
-    let facts = read(&Tree::Directory(root.clone()));
+    let facts = read(&Tree::directory(root));
     let shown = if args.json {
         serde_json::to_string_pretty(&facts).map_err(|error| error.to_string())? + "\n"
     } else {
@@ -87,6 +87,8 @@ pub fn read(tree: &Tree) -> HostLimits {
         moves_interrupts: runs(tree, "irqbalance"),
         cpus,
         nodes,
+        // Last, after all reads.
+        unreadable: tree.unreadable(),
     }
 }
 

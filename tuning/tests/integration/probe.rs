@@ -213,6 +213,20 @@ fn a_copy_of_the_files_serves_however_damaged() {
     assert_eq!((facts.cpus.len(), facts.kernel, facts.processor), (2, None, None));
     let nic = &facts.nics[0];
     assert_eq!((nic.name.as_str(), nic.node, nic.queues, nic.irqs[0].number), ("eth0", Some(1), 1, 38));
+
+    write("sys/devices/system/cpu/cpu0/cpu_capacity", b"\xff");
+    write("sys/devices/system/cpu/cpu0/topology/physical_package_id", b"\xff");
+    write("sys/devices/system/cpu/cpu1/topology/physical_package_id", b"\xff");
+    let page = String::from_utf8(probe(&["--root", root.to_str().unwrap()]).stdout).unwrap();
+    let expected = "Could not be read
+  /proc/cpuinfo: too large
+  /proc/sys/kernel/osrelease: not text
+  /sys/devices/system/cpu/cpu0/cpu_capacity: not text
+  /sys/devices/system/cpu/cpu0/topology/physical_package_id and 1 like it: not text
+  /sys/devices/system/cpu/isolated: not a regular file
+
+";
+    assert!(page.contains(expected) && page.contains("\n  interrupts of eth0\n"), "{page}");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::probe::problems::problems;
 use crate::words::{counted, memory_size, size};
 use interrupts::runs;
 use table::{Table, printable};
-use unknown::unknown;
+use unknown::{unknown, unreadable};
 
 /// The report, optionally coloured.
 pub fn text(facts: &HostLimits, has_colours: bool) -> String {
@@ -33,6 +33,7 @@ pub fn text(facts: &HostLimits, has_colours: bool) -> String {
         ("This process may use", limits(&facts.limits, &facts.nodes)),
         ("Kernel", kernel_settings(facts)),
         ("Not reported by this host", unknown(facts)),
+        ("Could not be read", unreadable(facts)),
     ] {
         if !table.is_empty() {
             page += &format!("\n{}\n{table}", bold.apply_to(heading));
@@ -146,7 +147,7 @@ fn nics(nics: &[Nic]) -> Table {
         });
         let state = if nic.is_up == Some(false) { Some("no link".to_owned()) } else { speed };
         let driver = nic.driver.clone().unwrap_or_default();
-        let queues = counted(nic.queues, "queue");
+        let queues = if nic.queues > 0 { counted(nic.queues, "queue") } else { String::new() };
         table.row([nic.name.clone(), node_name(nic.node), queues, state.unwrap_or_default(), driver]);
         for run in runs(&nic.irqs) {
             table.line(format!("  {run}"));

@@ -2,6 +2,8 @@
 //!
 //! Absent on purpose: facts that most hosts simply do not have, such as cgroup limits.
 
+use std::collections::BTreeMap;
+
 use crate::facts::{Disk, HostLimits, Nic};
 use crate::probe::text::table::Table;
 
@@ -12,6 +14,9 @@ pub fn unknown(facts: &HostLimits) -> Table {
     for (is_unknown, what) in [
         (facts.kernel.is_none(), "kernel release"),
         (cpus.is_empty(), "CPUs"),
+        (cpus.iter().any(|cpu| cpu.socket.is_none()), "socket of each CPU"),
+        (cpus.iter().any(|cpu| cpu.node.is_none()), "node of each CPU"),
+        (cpus.iter().any(|cpu| cpu.speed.is_none()), "whether some cores are faster"),
         (cpus.iter().any(|cpu| cpu.cache_mates.is_empty()), "which CPUs share a cache"),
         (cpus.iter().all(|cpu| cpu.governor.is_none()), "frequency governor"),
         (facts.nodes.iter().all(|node| node.distances.is_empty()), "NUMA nodes"),
@@ -37,8 +42,22 @@ pub fn unknown(facts: &HostLimits) -> Table {
     table
 }
 
+/// One line per file that could not be read. Files that differ only in numbers, as those of CPUs do, share a line.
+pub fn unreadable(facts: &HostLimits) -> Table {
+    let mut groups: BTreeMap<(String, &String), Vec<&String>> = BTreeMap::new();
+    for (path, reason) in &facts.unreadable {
+        groups.entry((path.replace(|c: char| c.is_ascii_digit(), ""), reason)).or_default().push(path);
+    }
+    let mut table = Table::default();
+    for ((_, reason), paths) in groups {
+        let more = if paths.len() > 1 { format!(" and {} like it", paths.len() - 1) } else { String::new() };
+        table.line(format!("/{}{more}: {reason}", paths[0]));
+    }
+    table
+}
+
 /// Each fact that is unknown for some network cards or disks, with the names of those devices.
-fn of_devices(facts: &HostLimits) -> [(&'static str, Vec<&str>); 3] {
+fn of_devices(facts: &HostLimits) -> [(&'static str, Vec<&str>); 4] {
     // With a single NUMA node, a device's node is obvious.
     let has_nodes = facts.nodes.len() > 1;
     let nics = |is_unknown: fn(&Nic) -> bool| {
@@ -48,7 +67,8 @@ fn of_devices(facts: &HostLimits) -> [(&'static str, Vec<&str>); 3] {
     let disks = facts.disks.iter().filter(|disk: &&Disk| disk.node.is_none()).map(|disk| disk.name.as_str());
     [
         ("speed", nics(|nic| nic.speed_mbit.is_none()).collect()),
-        ("interrupts", nics(|nic| nic.irqs.is_empty()).collect()),
+        ("queues", nics(|nic| nic.queues == 0).collect()),
+        ("interrupts", nics(|nic| nic.irqs.iter().all(|irq| irq.cpus.is_none())).collect()),
         ("node", nics(|nic| nic.node.is_none()).chain(disks).filter(|_| has_nodes).collect()),
     ]
 }
