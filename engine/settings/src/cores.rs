@@ -14,7 +14,7 @@ pub enum Cores {
     Auto,
     /// As many as the affinity mask and the cgroup's CPU quota allow.
     All,
-    /// A non-empty list of distinct CPUs, in ascending order.
+    /// A non-empty list of distinct CPUs, in ascending order unless a tuning plan groups them by NUMA node.
     List(Vec<usize>),
 }
 

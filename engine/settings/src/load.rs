@@ -126,6 +126,7 @@ pub fn load(
     let users = users::read(&requested, read_file, located)?;
     warnings.extend(users::password_warning(&users, &requested));
     let mut settings = requested.clone();
+    plan::group_cores(&mut settings, &planned_nodes);
     resolve(&mut settings, host).map_err(located)?;
     warnings.extend(settings.fit_clients(host).map_err(located)?);
     warnings.extend(settings.memory_warning(host).into_iter().chain(settings.threads_warning(host)));

@@ -20,10 +20,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use toml::Spanned;
 
-use super::cores::cpus_of;
+use super::cores::{Cores, cpus_of};
 use super::file::{self, Entry, line_of};
 use super::table::Setting;
-use super::{InvalidValue, SettingsError};
+use super::{InvalidValue, Settings, SettingsError};
 
 const VERSION: u32 = 1;
 
@@ -120,6 +120,16 @@ pub(super) fn read(name: &str, content: &str) -> Result<Plan, SettingsError> {
         }
     }
     Ok(Plan { entries, nodes })
+}
+
+/// Groups the listed CPUs by the plan's NUMA `nodes`, in the order that `in_order` gives the SSDs. In ascending order,
+/// the cores of a host whose CPU numbers alternate between nodes would have half of their shards on a remote SSD.
+pub(super) fn group_cores(settings: &mut Settings, nodes: &[(usize, Vec<usize>)]) {
+    // With `threads`, the order decides which CPUs are used.
+    let (Cores::List(cpus), 0) = (&mut settings.cores, settings.threads) else { return };
+    let ascending = cpus.clone();
+    let node_of = |cpu: &usize| nodes.iter().position(|(_, near)| near.contains(cpu));
+    cpus.sort_by_cached_key(|cpu| ascending.iter().position(|other| node_of(other) == node_of(cpu)));
 }
 
 /// The plan file, for error messages.

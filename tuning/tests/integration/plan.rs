@@ -75,7 +75,10 @@ fn the_server_runs_by_each_plan() {
         let proposal = propose(&probe::read(&tree), &Options::default()).unwrap();
         let text = proposal.toml();
         let loaded = loaded(&text);
-        let cpus: Vec<usize> = loops(&proposal.plan).into_iter().collect();
+        let mut cpus: Vec<usize> = loops(&proposal.plan).into_iter().collect();
+        if name == "interleaved" {
+            cpus.sort_by_key(|cpu| cpu % 2);
+        }
         assert_eq!(loaded.settings.cores, Cores::List(cpus), "{name}");
         let nodes: Vec<_> = proposal.plan.nodes.iter().map(|node| node.number).collect();
         assert_eq!(loaded.planned_nodes.iter().map(|(node, _)| *node).collect::<Vec<_>>(), nodes, "{name}");

@@ -1,11 +1,14 @@
 //! Probes and plans hosts that are not uniform: in their CPUs, their memory or their network cards.
 
+use std::path::PathBuf;
+
+use settings::Cores;
 use tuning::facts::HostLimits;
 use tuning::plan::{Options, foreign, propose};
 use tuning::tree::Tree;
 use tuning::{cpus, probe};
 
-use crate::plan::{facts, irq_cpus, loops, plan};
+use crate::plan::{facts, irq_cpus, loaded, loops, plan};
 use crate::probe::files;
 
 const CPU: &str = "sys/devices/system/cpu";
@@ -101,4 +104,14 @@ fn the_named_card_decides_which_cores_are_near() {
     assert_eq!(roles(&facts, &named("eno1"))[0], "0,2,4,6");
     facts.nics.clear();
     assert!(propose(&facts, &named("eno1")).unwrap_err().ends_with("omit --nic"));
+}
+
+/// The server assigns its shards to cores and to SSDs in order, so both lists must go node by node.
+#[test]
+fn cores_with_interleaved_numbers_are_in_the_order_of_their_ssds() {
+    let [first, second] = ["/mnt/ssd0", "/mnt/ssd1"].map(PathBuf::from);
+    let options = Options { l2_path: vec![second.clone(), first.clone()], irq_cores: Some(0), ..Options::default() };
+    let settings = loaded(&propose(&facts("interleaved"), &options).unwrap().toml()).settings;
+    assert_eq!(settings.cores, Cores::List(vec![0, 2, 4, 6, 8, 10, 12, 14, 1, 3, 5, 7, 9, 11, 13, 15]));
+    assert_eq!(settings.l2_path, [first, second]);
 }
