@@ -110,7 +110,7 @@ pub fn load(
     let of_flag =
         |(setting, text): (&'static Setting, _)| file::Entry { setting, location: format!("--{}", setting.name), text };
     entries.extend(variables.into_iter().chain(flags.into_iter().map(of_flag)));
-    let planned_nodes = apply_plan(&mut entries, read_file)?;
+    let planned_nodes = apply_plan(&mut entries, read_file, &mut warnings)?;
     let (mut requested, mut locations, default_count) = (Settings::default(), Vec::new(), defaults.len());
     for entry in defaults.into_iter().chain(entries) {
         put(&mut requested, entry, &mut locations)?;
@@ -205,10 +205,12 @@ fn config_content(path: &Path, flag: Option<&str>, read_file: ReadFile<'_>) -> R
 fn apply_plan(
     entries: &mut Vec<file::Entry>,
     read_file: ReadFile<'_>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<(usize, Vec<usize>)>, SettingsError> {
     let plan = entries.iter().rfind(|entry| entry.setting.name == "plan").filter(|entry| !entry.text.is_empty());
     let Some(plan) = plan else { return Ok(Vec::new()) };
     let plan = plan::read(&plan.text, &content(Path::new(&plan.text), "plan", read_file)?)?;
+    warnings.extend(plan.override_warnings(entries));
     entries.splice(..0, plan.entries);
     Ok(plan.nodes)
 }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Invariants
-//! - The plan overrides the defaults; the config file and flags override the plan.
+//! - The plan overrides the defaults; the config file and flags override the plan, with a warning.
 //! - Anything unknown or invalid is rejected with its line number.
 
 use std::collections::BTreeSet;
@@ -120,6 +120,28 @@ pub(super) fn read(name: &str, content: &str) -> Result<Plan, SettingsError> {
         }
     }
     Ok(Plan { entries, nodes })
+}
+
+impl Plan {
+    /// A warning for each setting of the plan that one of `given` changes. It shows no values, which may be secret.
+    pub(super) fn override_warnings(&self, given: &[Entry]) -> Vec<String> {
+        let last = |name: &str| given.iter().rfind(|entry| entry.setting.name == name);
+        let parsed = |entry: &Entry| {
+            let mut settings = Settings::default();
+            (entry.setting.put)(&mut settings, &entry.text).ok().map(|()| settings)
+        };
+        let overriding = |planned: &Entry| {
+            let same = last(planned.setting.name).filter(|entry| parsed(entry) != parsed(planned));
+            // `threads` leaves some of the planned cores unused.
+            let core_count = |entry: &Entry| parsed(entry).map(|settings| settings.core_count());
+            let threads = last("threads").filter(|entry| {
+                planned.setting.name == "cores" && entry.text != "0" && core_count(entry) != core_count(planned)
+            });
+            let (given, planned) = (&same.or(threads)?.location, &planned.location);
+            Some(format!("{given} overrides the plan ({planned}); remove it to follow the plan"))
+        };
+        self.entries.iter().filter_map(overriding).collect()
+    }
 }
 
 /// Groups the listed CPUs by the plan's NUMA `nodes`, in the order that `in_order` gives the SSDs. In ascending order,

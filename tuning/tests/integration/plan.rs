@@ -88,6 +88,28 @@ fn the_server_runs_by_each_plan() {
 }
 
 #[test]
+fn the_server_warns_of_each_setting_that_overrides_the_plan() {
+    let plan = "version = 1\ncore = [{ cpu = 2 }, { cpu = 3 }]\n[settings]\nmaxmemory = \"1gb\"";
+    let check = |config: &str, flags: &[&str], expected: &[(&str, &str)]| {
+        let read = |path: &Path| Ok(FileText { text: if path == "p" { plan } else { config }.to_owned(), mode: 0o600 });
+        let args = ["pinion", "c.toml", "--plan", "p"].iter().chain(flags).map(OsString::from);
+        let host = settings::HostLimits { memory_bytes: 8 * GIB, clients_max: 100_000, cpus: 8 };
+        let Ok(Startup::Run(loaded)) = load(args, &settings::Environment::default(), &read, &host) else { panic!() };
+        let line = |(by, of): &(&str, &str)| format!("{by} overrides the plan ({of}); remove it to follow the plan");
+        assert_eq!(loaded.warnings, expected.iter().map(line).collect::<Vec<_>>(), "{config} {flags:?}");
+    };
+    // The package's configuration file.
+    check("cores = \"all\"", &[], &[("c.toml:1: cores", "p:2: cores")]);
+    check(
+        "threads = 1",
+        &["--maxmemory", "2gb"],
+        &[("--maxmemory", "p:4: maxmemory"), ("c.toml:1: threads", "p:2: cores")],
+    );
+    check("cores = \"all\"\nthreads = 0", &["--cores", "2-3", "--maxmemory", "1024mb"], &[]);
+    check("threads = 2\nport = 7000", &[], &[]);
+}
+
+#[test]
 fn the_server_has_an_ssd_on_each_node_in_the_order_of_its_cores() {
     let [far, near] = ["/srv/cache/pinion", "/srv/fast disk/pinion"].map(PathBuf::from);
     let options = Options { l2_path: vec![far.clone(), near.clone()], ..Options::default() };
