@@ -17,6 +17,7 @@
 pub mod apply;
 pub mod cpus;
 pub mod disk;
+pub mod draw;
 pub mod facts;
 pub mod jitter;
 pub mod plan;

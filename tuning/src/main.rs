@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tuning::{apply, disk, jitter, plan, probe};
+use tuning::{apply, disk, draw, jitter, plan, probe};
 
 /// Inspects this host and plans how Pinion should run on it.
 #[derive(Parser)]
@@ -21,6 +21,8 @@ enum Command {
     Probe(probe::Args),
     /// Proposes a plan for `pinion --plan`, with a reason for each line.
     Plan(Box<plan::Args>),
+    /// Draws this host with a plan on top, in the terminal or as an SVG image.
+    Draw(draw::Args),
     /// Prints the commands that prepare this host for a plan; runs them with --yes.
     Apply(apply::Args),
     /// Measures an SSD through a temporary file.
@@ -33,6 +35,7 @@ fn main() -> ExitCode {
     let outcome = match Args::parse().command {
         Command::Probe(args) => probe::run(&args),
         Command::Plan(args) => plan::run(&args),
+        Command::Draw(args) => draw::run(&args),
         Command::Apply(args) => apply::run(&args),
         Command::Disk(args) => disk::run(&args),
         Command::Jitter(args) => jitter::run(&args),

@@ -1,6 +1,8 @@
-//! Formats counts and sizes, and prints to standard output.
+//! Formats counts, sizes and names, and prints to standard output.
 
 use std::io::{self, ErrorKind, Write};
+
+use crate::facts::Nic;
 
 /// Formats a count with its noun: `1 core`, `2 cores`.
 pub fn counted(count: usize, what: &str) -> String {
@@ -22,6 +24,39 @@ pub fn size(bytes: u64) -> String {
 /// Formats the size of a NUMA node's memory.
 pub fn memory_size(bytes: u64) -> String {
     if bytes == 0 { "no memory".to_owned() } else { size(bytes) }
+}
+
+/// Formats a card's speed, or says that it has no link.
+pub fn link_speed(nic: &Nic) -> Option<String> {
+    if nic.is_up == Some(false) {
+        return Some("no link".to_owned());
+    }
+    nic.speed_mbit.map(|mbit| match mbit {
+        1000.. => format!("{} Gbit/s", mbit as f64 / 1e3),
+        _ => format!("{mbit} Mbit/s"),
+    })
+}
+
+/// Removes control characters, since names come from devices and file systems.
+pub fn printable(text: &str) -> String {
+    text.chars().map(|letter| if letter.is_control() { '?' } else { letter }).collect()
+}
+
+/// Wraps `text` into lines of at most `columns` characters. A longer word is not split.
+pub fn wrapped(text: &str, columns: usize) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    for word in text.split_whitespace() {
+        let line = lines.last_mut().expect("there is one");
+        if line.is_empty() {
+            line.push_str(word);
+        } else if line.chars().count() + 1 + word.chars().count() <= columns {
+            line.push(' ');
+            line.push_str(word);
+        } else {
+            lines.push(word.to_owned());
+        }
+    }
+    lines
 }
 
 /// Prints to standard output.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::cpus;
-use crate::facts::{HostLimits, Irq};
-use crate::plan::{self, Plan};
+use crate::facts::HostLimits;
+use crate::plan::Plan;
 use crate::tree::Tree;
 
 /// Kernel settings that are limits, so a higher value is acceptable.
@@ -149,7 +149,8 @@ impl Preparation {
         }
         let mut missing = BTreeSet::new();
         for planned in &plan.irqs {
-            let Some((irq, now)) = find(facts, planned).and_then(|irq| Some((irq, irq.cpus.as_ref()?))) else {
+            let found = facts.nics.iter().flat_map(|nic| &nic.irqs).find(|irq| planned.matches(irq));
+            let Some((irq, now)) = found.and_then(|irq| Some((irq, irq.cpus.as_ref()?))) else {
                 missing.insert(planned.number as usize);
                 continue;
             };
@@ -242,13 +243,4 @@ impl Preparation {
             self.changes.push(Change::Limits { path: DROP_IN.to_owned(), before: tree.text(DROP_IN), lines });
         }
     }
-}
-
-/// Finds the host's interrupt that matches a planned one: by name, or by number if the plan gives no name.
-fn find<'a>(facts: &'a HostLimits, planned: &plan::Irq) -> Option<&'a Irq> {
-    let mut irqs = facts.nics.iter().flat_map(|nic| &nic.irqs);
-    irqs.find(|irq| match &planned.name {
-        Some(name) => irq.name.as_ref() == Some(name),
-        None => irq.number == planned.number,
-    })
 }

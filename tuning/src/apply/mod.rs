@@ -50,13 +50,9 @@ pub struct Args {
 /// # Errors
 /// One line that says what is wrong and how to fix it.
 pub fn run(args: &Args) -> Result<(), String> {
-    let plan = plan::read(&args.plan)?;
     let tree = Tree::directory(&args.root);
     let facts = probe::read(&tree);
-    if let Some(why) = plan::foreign(&plan, &facts) {
-        let plan = args.plan.display();
-        return Err(format!("{plan} is for another host: {why}; `pinion-tune plan` writes one for this host"));
-    }
+    let plan = plan::read_for(&args.plan, &facts)?;
     let preparation = Preparation::new(&plan, &facts, &tree);
     let remarks: String = preparation.remarks.iter().map(|remark| format!("# Mind: {remark}.\n")).collect();
     if preparation.changes.is_empty() {

@@ -15,7 +15,8 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
-use crate::cpus;
+use crate::words::wrapped;
+use crate::{cpus, facts};
 
 /// The version of the format.
 pub const VERSION: u32 = 1;
@@ -88,6 +89,13 @@ pub struct Irq {
     /// The CPUs that serve it, as the kernel lists them.
     #[serde(deserialize_with = "some_cpus")]
     pub cpus: String,
+}
+
+impl Irq {
+    /// True if it stands for this interrupt of a host: by name, or by number if it has no name.
+    pub fn matches(&self, irq: &facts::Irq) -> bool {
+        if self.name.is_some() { irq.name == self.name } else { irq.number == self.number }
+    }
 }
 
 /// A directory for the SSD tier.
@@ -285,23 +293,6 @@ impl Page<'_> {
             self.line(format_args!("{key} = {value}"));
         }
     }
-}
-
-/// Wraps `text` into lines of at most `columns` characters. A longer word is not split.
-pub fn wrapped(text: &str, columns: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        let line = lines.last_mut().expect("there is one");
-        if line.is_empty() {
-            line.push_str(word);
-        } else if line.chars().count() + 1 + word.chars().count() <= columns {
-            line.push(' ');
-            line.push_str(word);
-        } else {
-            lines.push(word.to_owned());
-        }
-    }
-    lines
 }
 
 fn text(text: &Option<String>) -> Option<Value> {

@@ -30,12 +30,13 @@ use crate::facts::HostLimits;
 use crate::jitter::Jitter;
 use crate::probe;
 use crate::tree::Tree;
-use crate::words::{counted, print};
+use crate::words::{counted, print, wrapped};
 
 pub use differences::{differences, foreign};
 pub use format::{Core, Host, Irq, Memory, Node, Plan, Reasons, Ssd};
 pub use propose::{Proposal, propose};
 pub use ssd::Measured;
+pub(crate) use ssd::disk_of;
 
 /// Columns of the explanation.
 const COLUMNS: usize = 100;
@@ -142,7 +143,22 @@ pub fn read(file: &Path) -> Result<Plan, String> {
     Plan::read(&text).map_err(|why| format!("{}: {why}; `pinion-tune plan` writes a new one", file.display()))
 }
 
-fn read_json<T: DeserializeOwned>(file: &Path, maker: &str) -> Result<T, String> {
+/// Reads a plan, and checks that it is for the host with these facts.
+///
+/// # Errors
+/// One line that names the file.
+pub fn read_for(file: &Path, facts: &HostLimits) -> Result<Plan, String> {
+    let plan = read(file)?;
+    match foreign(&plan, facts) {
+        None => Ok(plan),
+        Some(why) => {
+            Err(format!("{} is for another host: {why}; `pinion-tune plan` writes one for this host", file.display()))
+        }
+    }
+}
+
+/// Reads the JSON that the command `maker` prints.
+pub(crate) fn read_json<T: DeserializeOwned>(file: &Path, maker: &str) -> Result<T, String> {
     let text = fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
     serde_json::from_str(&text).map_err(|error| format!("{}: {error}; make it with `{maker}`", file.display()))
 }
@@ -161,7 +177,7 @@ fn explanation(proposal: &Proposal) -> String {
         if !title.is_empty() {
             text.push_str(&format!("{}\n", Style::new().bold().apply_to(title)));
         }
-        body.lines().flat_map(|line| format::wrapped(line, COLUMNS)).for_each(|line| text.push_str(&(line + "\n")));
+        body.lines().flat_map(|line| wrapped(line, COLUMNS)).for_each(|line| text.push_str(&(line + "\n")));
         text.push('\n');
     };
     proposal.head.iter().for_each(|line| paragraph("", line));

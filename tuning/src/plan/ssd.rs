@@ -88,7 +88,7 @@ fn choice(facts: &HostLimits, options: &Options, loop_count: usize, path: PathBu
 }
 
 /// The disk and the mount that hold a directory.
-fn disk_of<'a>(facts: &'a HostLimits, path: &Path) -> Option<(&'a Disk, &'a Mount)> {
+pub fn disk_of<'a>(facts: &'a HostLimits, path: &Path) -> Option<(&'a Disk, &'a Mount)> {
     let mounts = facts.disks.iter().flat_map(|disk| disk.mounts.iter().map(move |mount| (disk, mount)));
     mounts.filter(|(_, mount)| path.starts_with(&mount.path)).max_by_key(|(_, mount)| mount.path.len())
 }

@@ -50,20 +50,24 @@ pub struct Args {
 /// # Errors
 /// One line that says what is wrong and how to fix it.
 pub fn run(args: &Args) -> Result<(), String> {
-    let root = &args.root;
-    if root != Path::new("/") && !root.join("sys").is_dir() && !root.join("proc").is_dir() {
-        return Err(format!(
-            "{} has neither sys nor proc: name the directory that they were copied into",
-            root.display()
-        ));
-    }
-    let facts = read(&Tree::directory(root));
+    let facts = read(&open(&args.root)?);
     let shown = if args.json {
         serde_json::to_string_pretty(&facts).map_err(|error| error.to_string())? + "\n"
     } else {
         text(&facts, console::colors_enabled())
     };
     words::print(&shown)
+}
+
+/// Checks that `root` has a host's files.
+pub(crate) fn open(root: &Path) -> Result<Tree, String> {
+    if root != Path::new("/") && !root.join("sys").is_dir() && !root.join("proc").is_dir() {
+        return Err(format!(
+            "{} has neither sys nor proc: name the directory that they were copied into",
+            root.display()
+        ));
+    }
+    Ok(Tree::directory(root))
 }
 
 /// Reads a host's facts from its files. On the local host it also tries to create a ring.

@@ -4,6 +4,7 @@
 
 mod apply;
 mod disk;
+mod draw;
 mod hosts;
 mod plan;
 mod probe;

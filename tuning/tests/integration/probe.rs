@@ -39,8 +39,8 @@ fn json(arguments: &[&str]) -> HostLimits {
 }
 
 #[track_caller]
-fn check_golden(file: &str, found: &str) {
-    let file: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/probe").join(file);
+pub fn check_golden(file: &str, found: &str) {
+    let file: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     if std::env::var_os("PINION_RENEW").is_some() {
         fs::write(&file, found).unwrap();
     }
@@ -51,9 +51,12 @@ fn check_golden(file: &str, found: &str) {
 #[test]
 fn each_host_has_its_page() {
     for (name, tree) in hosts::all() {
-        check_golden(&format!("{name}.txt"), &text(&read(&tree), false));
+        check_golden(&format!("tests/probe/{name}.txt"), &text(&read(&tree), false));
     }
-    check_golden("small_vm.json", &(serde_json::to_string_pretty(&read(&hosts::small_vm())).unwrap() + "\n"));
+    check_golden(
+        "tests/probe/small_vm.json",
+        &(serde_json::to_string_pretty(&read(&hosts::small_vm())).unwrap() + "\n"),
+    );
 }
 
 #[test]

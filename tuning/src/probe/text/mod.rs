@@ -15,9 +15,9 @@ use console::Style;
 use crate::cpus;
 use crate::facts::{Cpu, Disk, HostLimits, HugePages, IoUring, Limits, Nic, Node};
 use crate::probe::problems::problems;
-use crate::words::{counted, memory_size, size};
+use crate::words::{counted, link_speed, memory_size, printable, size};
 use interrupts::runs;
-use table::{Table, printable};
+use table::Table;
 use unknown::{unknown, unreadable};
 
 /// The report, optionally coloured.
@@ -141,14 +141,9 @@ fn threads(cpus: &[&Cpu]) -> String {
 fn nics(nics: &[Nic]) -> Table {
     let mut table = Table::default();
     for nic in nics {
-        let speed = nic.speed_mbit.map(|mbit| match mbit {
-            1000.. => format!("{} Gbit/s", mbit as f64 / 1e3),
-            _ => format!("{mbit} Mbit/s"),
-        });
-        let state = if nic.is_up == Some(false) { Some("no link".to_owned()) } else { speed };
         let driver = nic.driver.clone().unwrap_or_default();
         let queues = if nic.queues > 0 { counted(nic.queues, "queue") } else { String::new() };
-        table.row([nic.name.clone(), node_name(nic.node), queues, state.unwrap_or_default(), driver]);
+        table.row([nic.name.clone(), node_name(nic.node), queues, link_speed(nic).unwrap_or_default(), driver]);
         for run in runs(&nic.irqs) {
             table.line(format!("  {run}"));
         }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::words::printable;
+
 /// Blanks before each line, and between two columns.
 const INDENT: usize = 2;
 
@@ -59,9 +61,4 @@ impl fmt::Display for Table {
         }
         Ok(())
     }
-}
-
-/// Removes control characters, since names come from devices and file systems.
-pub fn printable(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { '?' } else { letter }).collect()
 }

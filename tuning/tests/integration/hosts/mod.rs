@@ -357,3 +357,43 @@ pub fn interleaved() -> Tree {
     host.process(&Process { cpus: "0-15", locked: "8388608", open_files: "524288", cgroup: "/user.slice" });
     host.tree()
 }
+
+/// Two 32-core EPYCs with four NUMA nodes each (NPS4). Each socket has an SSD, and the first has the network card.
+///
+/// Only the manual's picture uses it.
+pub fn epyc_nps4() -> Tree {
+    let mut host = Host::new("6.8.0-45-generic");
+    host.processor(&Processor {
+        model: "AMD EPYC 7543 32-Core Processor",
+        sockets: 2,
+        cores: 32,
+        threads: 2,
+        cores_per_cache: 4,
+        cache_kib: 32_768,
+        governor: None,
+    });
+    let nodes: Vec<String> = (0..64).step_by(8).map(|at| format!("{at}-{},{}-{}", at + 7, at + 64, at + 71)).collect();
+    let distance = |from: usize, to: usize| match from ^ to {
+        0 => 10,
+        1..4 => 12,
+        _ => 32,
+    };
+    host.nodes(&Vec::from_iter(nodes.iter().map(String::as_str)), 64, distance);
+    host.nic(&Nic {
+        name: "ens1f0",
+        address: "0000:41:00.0",
+        node: 1,
+        driver: "mlx5_core",
+        speed_mbit: 100_000,
+        is_up: true,
+        queues: 32,
+        first_irq: 200,
+        interrupts: (0..32).map(|i| (format!("mlx5_comp{i}@pci:0000:41:00.0"), i.to_string())).collect(),
+    });
+    let disk = Disk { model: "KIOXIA KCD81RUG3T84", sectors: 7_501_476_528, depth: 1023, ..Disk::default() };
+    for (index, (node, name, number)) in [(0, "nvme0n1", "259:0"), (5, "nvme1n1", "259:1")].into_iter().enumerate() {
+        host.disk(&Disk { name, number, node, ..disk });
+        host.mount(number, "/", &format!("/mnt/ssd{index}"), "xfs", &format!("/dev/{name}"));
+    }
+    host.tree()
+}
