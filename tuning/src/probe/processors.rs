@@ -88,7 +88,9 @@ fn online(tree: &Tree) -> BTreeSet<usize> {
         let numbers = text.lines().filter_map(|line| value(line, "processor")?.parse::<usize>().ok());
         listed.extend(numbers.filter(|&number| number <= cpus::NUMBER_MAX));
     }
-    // Some kernels, such as those for POWER, keep offline CPUs in the per-node lists.
+    // Some kernels, such as those for POWER, keep offline and absent CPUs in the per-node lists.
+    let present = list(tree, &format!("{CPU_DIRECTORY}/present"));
+    listed.retain(|number| present.is_empty() || present.contains(number));
     let offline = list(tree, &format!("{CPU_DIRECTORY}/offline"));
     let is_off = |number: &usize| tree.number(&format!("{CPU_DIRECTORY}/cpu{number}/online")) == Some(0_u8);
     listed.retain(|number| !offline.contains(number) && !is_off(number));

@@ -39,6 +39,8 @@ fn offline_cpus_that_a_node_lists_are_in_the_topology_but_have_no_role() {
     let plan = plan(&facts, &Options { irq_cores: Some(0), ..Options::default() });
     assert_eq!((cpus::shown(&loops(&plan)).as_str(), plan.nodes[0].cpus.as_str()), ("0-3,6-62", "0-63"));
     assert_eq!(foreign(&plan, &facts), None);
+    let absent = changed("graviton", ["online", "present"].map(|name| (format!("{CPU}/{name}"), "0-7")));
+    assert_eq!(absent.cpus.len(), 8);
 }
 
 #[test]
