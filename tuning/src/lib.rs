@@ -8,13 +8,14 @@
 //! ```
 //!
 //! Invariants
-//! - Only `apply --yes` changes the host, apart from the temporary file of `disk`.
+//! - Only `apply --yes` leaves the host changed. `compare --yes` reverts its changes, and `disk` removes its file.
 //! - Missing, hidden or malformed information counts as unknown, and never fails a command.
 //!
 //! Absent on purpose: the server, which has its own plan reader.
 #![forbid(unsafe_code)]
 
 pub mod apply;
+pub mod compare;
 pub mod cpus;
 pub mod disk;
 pub mod draw;

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tuning::{apply, disk, draw, jitter, plan, probe};
+use tuning::{apply, compare, disk, draw, jitter, plan, probe};
 
 /// Inspects this host and plans how Pinion should run on it.
 #[derive(Parser)]
@@ -25,6 +25,8 @@ enum Command {
     Draw(draw::Args),
     /// Prints the commands that prepare this host for a plan; runs them with --yes.
     Apply(apply::Args),
+    /// Benchmarks Pinion on this host before and after a plan, and reports both.
+    Compare(compare::Args),
     /// Measures an SSD through a temporary file.
     Disk(disk::Args),
     /// Measures on each CPU how late a thread wakes.
@@ -37,6 +39,7 @@ fn main() -> ExitCode {
         Command::Plan(args) => plan::run(&args),
         Command::Draw(args) => draw::run(&args),
         Command::Apply(args) => apply::run(&args),
+        Command::Compare(args) => compare::run(&args),
         Command::Disk(args) => disk::run(&args),
         Command::Jitter(args) => jitter::run(&args),
     };

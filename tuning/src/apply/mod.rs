@@ -19,6 +19,7 @@ mod script;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -58,14 +59,48 @@ pub fn run(args: &Args) -> Result<(), String> {
     if preparation.changes.is_empty() {
         return print(&format!("{remarks}# Nothing to change: this host matches the plan.\n"));
     }
-    if args.yes && args.root == Path::new("/") && !rustix::process::geteuid().is_root() {
-        return Err("this needs root, and nothing was changed; run it with sudo".to_owned());
-    }
     if args.yes {
+        require_root(&args.root)?;
         print(&remarks)?;
-        return change(&args.root, &preparation.changes, &args.revert);
+        change(&args.root, &preparation.changes, &args.revert)?;
+        let (made, revert) = (counted(preparation.changes.len(), "change"), args.revert.display());
+        return print(&format!("{made} made, until the host restarts. `sh {revert}` undoes them.\n"));
     }
     print(&format!("{}{remarks}", commands(&args.root, &preparation.changes)))
+}
+
+/// Runs `work` with `changes` made, and reverts them whatever its outcome. The script `revert` must not exist; it
+/// remains only if it fails.
+pub(crate) fn during<T>(
+    root: &Path,
+    changes: &[Change],
+    revert: &Path,
+    work: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    if changes.is_empty() {
+        return work();
+    }
+    let changed = change(root, changes, revert);
+    if !revert.exists() {
+        return changed.and_then(|()| work());
+    }
+    let refused =
+        |_| "the host refused some of the plan's settings; remove them from the plan, or omit --yes".to_owned();
+    let outcome = changed.map_err(refused).and_then(|()| work());
+    // In its own process group, the script is safe from Ctrl-C.
+    if !Command::new("sh").arg("--").arg(revert).process_group(0).output().is_ok_and(|it| it.status.success()) {
+        return Err(format!("the host still has some of the plan's settings; run `sh {}`", revert.display()));
+    }
+    fs::remove_file(revert).map_err(|error| format!("cannot remove {}: {error}", revert.display()))?;
+    outcome
+}
+
+/// Checks that this process may change the system under `root`.
+pub(crate) fn require_root(root: &Path) -> Result<(), String> {
+    if root == Path::new("/") && !rustix::process::geteuid().is_root() {
+        return Err("this needs root, and nothing was changed; run it with sudo".to_owned());
+    }
+    Ok(())
 }
 
 fn commands(root: &Path, changes: &[Change]) -> String {
@@ -105,9 +140,8 @@ fn change(root: &Path, changes: &[Change], revert: &Path) -> Result<(), String> 
         eprintln!("pinion-tune: failed: {}: {error}", script::line(root, change));
         failed += 1;
     }
-    let made = counted(changes.len() - failed, "change");
     match failed {
-        0 => print(&format!("{made} made, until the host restarts. `sh {shown}` undoes them.\n")),
+        0 => Ok(()),
         _ => Err(format!("{failed} of {} failed; `sh {shown}` undoes the others", counted(changes.len(), "change"))),
     }
 }
@@ -151,7 +185,7 @@ fn systemctl(root: &Path, arguments: &[&str]) -> io::Result<()> {
 }
 
 /// Makes the root absolute, since the revert script may run from another directory.
-fn parse_root(text: &str) -> Result<PathBuf, String> {
+pub(crate) fn parse_root(text: &str) -> Result<PathBuf, String> {
     let root = std::path::absolute(text).map_err(|error| format!("invalid path: {error}"))?;
     if root.join("proc").is_dir() { Ok(root) } else { Err("it has no proc directory".to_owned()) }
 }

@@ -15,15 +15,15 @@ use crate::hosts;
 const SYSTEMCTL: &str = "#!/bin/sh\necho \"$@\" >> \"$(dirname \"$0\")/asked\"\n";
 
 /// A host's files in a directory.
-struct Host {
-    directory: TempDir,
-    plan: PathBuf,
+pub struct Host {
+    pub directory: TempDir,
+    pub plan: PathBuf,
     revert: PathBuf,
 }
 
 impl Host {
     /// A fixture host, with a plan for it.
-    fn new(name: &str) -> Host {
+    pub fn new(name: &str) -> Host {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("root of it");
         let (_, tree) = hosts::all().into_iter().find(|(host, _)| *host == name).unwrap();
@@ -45,7 +45,7 @@ impl Host {
         host
     }
 
-    fn root(&self) -> PathBuf {
+    pub fn root(&self) -> PathBuf {
         self.directory.path().join("root of it")
     }
 
@@ -74,7 +74,7 @@ impl Host {
     }
 
     /// All files of the kernel, by path.
-    fn files(&self) -> BTreeMap<PathBuf, String> {
+    pub fn files(&self) -> BTreeMap<PathBuf, String> {
         let (mut files, mut directories) = (BTreeMap::new(), vec![self.root().join("proc"), self.root().join("sys")]);
         while let Some(directory) = directories.pop() {
             for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
@@ -102,7 +102,7 @@ fn write(path: &Path, text: &str) {
     fs::write(path, text).unwrap();
 }
 
-fn text(bytes: &[u8]) -> &str {
+pub fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap()
 }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "the helpers of tests are tests")]
 
 mod apply;
+mod compare;
 mod disk;
 mod draw;
 mod hosts;
