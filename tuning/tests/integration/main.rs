@@ -6,6 +6,7 @@ mod apply;
 mod compare;
 mod disk;
 mod draw;
+mod help;
 mod hosts;
 mod plan;
 mod probe;
