@@ -26,7 +26,7 @@ def build(release: Release) -> Path:
     require("dpkg-deb", "install the package dpkg")
     tree, source = empty_directory(release.work / "deb"), PACKAGING / "debian"
     tarball.install_common(release, tree / "usr", "zsh/vendor-completions")
-    tarball.install_units((PACKAGING / "pinion.service").read_text(), tree / "lib/systemd/system")
+    tarball.install_units("/usr", tree / "lib/systemd/system")
     version, documents = f"{release.version}-1", tree / "usr/share/doc/pinion"
     pointers = (
         "\nThe Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0.\n"

@@ -12,8 +12,7 @@ def build(release: Release) -> Path:
     install_common(release, tree, "zsh/site-functions")
     for licence in ["LICENSE-MIT", "LICENSE-APACHE"]:
         install(ROOT / licence, tree / "share/doc/pinion" / licence)
-    unit = (PACKAGING / "pinion.service").read_text().replace("/usr/", "/usr/local/")
-    install_units(unit, tree / "lib/systemd/system")
+    install_units("/usr/local", tree / "lib/systemd/system")
     return archive(release, tree, OUTPUT / f"{release.name}.tar.gz")
 
 
@@ -28,12 +27,15 @@ def install_common(release: Release, prefix: Path, zsh_directory: str) -> None:
     for path in [monitoring / "alerts.yaml", *monitoring.glob("grafana/*"), *monitoring.glob("cloudwatch/*")]:
         install(path, prefix / "share/pinion/monitoring" / path.relative_to(monitoring))
     sample = (PACKAGING / "pinion.toml").read_text()
-    install(sample.replace('#cores = "auto"', 'cores = "all"'), prefix / "share/pinion/pinion.toml")
+    cores = '# Remove this line if you set `plan`, because it overrides the cores of the plan.\ncores = "all"'
+    install(sample.replace('#cores = "auto"', cores), prefix / "share/pinion/pinion.toml")
 
 
-def install_units(unit: str, directory: Path) -> None:
-    """Installs the unit, and the template whose instances each have their own file and directories."""
-    install(unit, directory / "pinion.service")
+def install_units(prefix: str, directory: Path) -> None:
+    """Installs the units, and the template whose instances each have their own file and directories."""
+    for name in ["pinion.service", "pinion-tune.service"]:
+        install((PACKAGING / name).read_text().replace("/usr/", f"{prefix}/"), directory / name)
+    unit = (directory / "pinion.service").read_text()
     lines = []
     for line in unit.replace("/pinion.toml", "/%i.toml").splitlines():
         key = line.partition("=")[0]

@@ -11,7 +11,7 @@
 //! - The revert script is never overwritten, since only the first one has the original state.
 //! - All files and programs are resolved under the root directory.
 //!
-//! Absent on purpose: changes that survive a reboot. Run `apply --yes` on every boot.
+//! Absent on purpose: changes that survive a reboot. `pinion-tune.service` runs `apply --yes` on every boot.
 
 mod changes;
 mod script;
@@ -23,7 +23,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::plan;
+use crate::plan::{self, Plan};
 use crate::probe;
 use crate::tree::Tree;
 use crate::words::{counted, print};
@@ -55,7 +55,8 @@ pub fn run(args: &Args) -> Result<(), String> {
     let facts = probe::read(&tree);
     let plan = plan::read_for(&args.plan, &facts)?;
     let preparation = Preparation::new(&plan, &facts, &tree);
-    let remarks: String = preparation.remarks.iter().map(|remark| format!("# Mind: {remark}.\n")).collect();
+    let remarks: String =
+        preparation.remarks.iter().chain(&rival(&plan, &tree)).map(|remark| format!("# Mind: {remark}.\n")).collect();
     if preparation.changes.is_empty() {
         return print(&format!("{remarks}# Nothing to change: this host matches the plan.\n"));
     }
@@ -101,6 +102,13 @@ pub(crate) fn require_root(root: &Path) -> Result<(), String> {
         return Err("this needs root, and nothing was changed; run it with sudo".to_owned());
     }
     Ok(())
+}
+
+/// A remark if TuneD may undo the plan. Unlike irqbalance it is not stopped, which would roll back its whole profile.
+fn rival(plan: &Plan, tree: &Tree) -> Option<String> {
+    let has_settings = plan.host != plan::Host::default() || !plan.irqs.is_empty();
+    let remark = "tuned runs, and its profile may override the plan; check with `pinion-tune plan --diff`";
+    (has_settings && probe::runs(tree, "tuned")).then(|| remark.to_owned())
 }
 
 fn commands(root: &Path, changes: &[Change]) -> String {

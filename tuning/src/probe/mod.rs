@@ -126,7 +126,7 @@ fn chosen(line: &str) -> Option<String> {
 }
 
 /// True if a process of that name is running.
-fn runs(tree: &Tree, name: &str) -> bool {
+pub(crate) fn runs(tree: &Tree, name: &str) -> bool {
     let directories = tree.names("proc").into_iter().take(PROCESSES_MAX);
     let mut processes = directories.filter(|directory| directory.bytes().all(|byte| byte.is_ascii_digit()));
     processes.any(|process| tree.text(&format!("proc/{process}/comm")).as_deref() == Some(name))

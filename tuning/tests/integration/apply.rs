@@ -245,3 +245,38 @@ fn open_files_that_are_enough_by_now_are_no_difference() {
     let output = host.diff();
     assert_eq!((text(&output.stdout), text(&output.stderr)), ("", ""), "a plan from before the limit was raised");
 }
+
+#[test]
+fn tuned_gets_a_remark_and_keeps_running() {
+    let host = Host::new("small_vm");
+    assert!(!text(&host.apply(&[]).stdout).contains("tuned"));
+    write(&host.root().join("proc/900/comm"), "tuned\n");
+    assert!(text(&host.apply(&["--yes"]).stdout).starts_with("# Mind: tuned runs"));
+    assert!(!host.asked().contains("tuned") && host.diff().status.success());
+}
+
+/// Does what `systemctl restart pinion-tune` does, at boot and again after the plan was replaced.
+#[test]
+fn the_unit_applies_a_plan_and_replaces_an_earlier_one() {
+    let host = Host::new("small_vm");
+    let restart = || {
+        let unit = include_str!("../../../packaging/pinion-tune.service");
+        for (_, command) in unit.lines().filter_map(|line| line.strip_prefix("ExecStart")?.split_once('=')) {
+            let command = command
+                .replace("/usr/bin/pinion-tune apply", "\"$0\" apply --root \"$1\"")
+                .replace("/etc/pinion-plan.toml", "plan.toml")
+                .replace("/run/", "./");
+            assert!(command.starts_with("/bin/") || command.contains("--root"), "never on this host");
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &command, env!("CARGO_BIN_EXE_pinion-tune")]).arg(host.root());
+            let output = shell.current_dir(&host.directory).output().unwrap();
+            assert!(output.status.success(), "{command}: {output:?}");
+        }
+        ["vm/swappiness", "net/core/somaxconn"]
+            .map(|name| host.files()[&host.root().join("proc/sys").join(name)].clone())
+    };
+    assert_eq!(restart(), ["1\n", "128\n"]);
+    let plan = fs::read_to_string(&host.plan).unwrap();
+    fs::write(&host.plan, plan.replace("\"vm.swappiness\" = 1", "\"net.core.somaxconn\" = 4096")).unwrap();
+    assert_eq!(restart(), ["60\n", "4096\n"]);
+}
