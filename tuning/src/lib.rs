@@ -3,8 +3,8 @@
 //! ```text
 //! /sys, /proc --probe--> Facts --plan--> Plan (TOML, a reason for each line) --apply--> commands and revert script
 //!                                          |                                            pinion --plan
-//! a file on an SSD --disk--> the depth ----+
-//! wake-ups --jitter--> delays per CPU -----+
+//! a file on an SSD --disk--> the depth ----+                                 --draw--> a picture
+//! wake-ups --jitter--> delays per CPU -----+                                 --compare--> before and after
 //! ```
 //!
 //! Invariants
