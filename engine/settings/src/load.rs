@@ -125,8 +125,7 @@ pub fn load(
     warnings.extend(access::close_default_memcached_port(&mut requested, &given[default_count..]));
     let users = users::read(&requested, read_file, located)?;
     warnings.extend(users::password_warning(&users, &requested));
-    let mut settings = requested.clone();
-    plan::group_cores(&mut settings, &planned_nodes);
+    let mut settings = plan::group_cores(requested.clone(), &planned_nodes);
     resolve(&mut settings, host).map_err(located)?;
     warnings.extend(settings.fit_clients(host).map_err(located)?);
     warnings.extend(settings.memory_warning(host).into_iter().chain(settings.threads_warning(host)));

@@ -146,12 +146,13 @@ impl Plan {
 
 /// Groups the listed CPUs by the plan's NUMA `nodes`, in the order that `in_order` gives the SSDs. In ascending order,
 /// the cores of a host whose CPU numbers alternate between nodes would have half of their shards on a remote SSD.
-pub(super) fn group_cores(settings: &mut Settings, nodes: &[(usize, Vec<usize>)]) {
+pub(super) fn group_cores(mut settings: Settings, nodes: &[(usize, Vec<usize>)]) -> Settings {
     // With `threads`, the order decides which CPUs are used.
-    let (Cores::List(cpus), 0) = (&mut settings.cores, settings.threads) else { return };
+    let (Cores::List(cpus), 0) = (&mut settings.cores, settings.threads) else { return settings };
     let ascending = cpus.clone();
     let node_of = |cpu: &usize| nodes.iter().position(|(_, near)| near.contains(cpu));
     cpus.sort_by_cached_key(|cpu| ascending.iter().position(|other| node_of(other) == node_of(cpu)));
+    settings
 }
 
 /// The plan file, for error messages.
