@@ -118,8 +118,8 @@ enum Command {
 }
 
 /// Runs a command line, whose first argument is the program name. Prints the usage and exits if it is invalid.
-pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) -> std::io::Result<()> {
-    match &Cli::parse_from(arguments).command {
+pub fn run<A: Into<OsString>>(arguments: impl IntoIterator<Item = A>) -> std::io::Result<()> {
+    match &parse(&arguments.into_iter().map(Into::into).collect::<Vec<OsString>>()).command {
         Command::Floor(options) => floor::run(options),
         Command::Compare(options) => compare::run(options, &*stop_on_signal()?),
         Command::Scale(options) => scale::run(options, &*stop_on_signal()?),
@@ -143,6 +143,20 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Report(options) => report::run(options),
         Command::Load(options) => load::run(options, &*stop_on_signal()?),
     }
+}
+
+/// Exits if the command line is invalid. For a load with flags of memtier_benchmark, it names their replacements.
+fn parse(arguments: &[OsString]) -> Cli {
+    Cli::try_parse_from(arguments).unwrap_or_else(|error| {
+        let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+        let is_load = words.first().is_some_and(|name| name == "load" || name == "sweep");
+        let hints = if is_load { load::memtier_flags::hints(&words) } else { Vec::new() };
+        if hints.is_empty() || !error.use_stderr() {
+            let _ = error.print();
+        }
+        hints.iter().for_each(|hint| harness::print::stderr(format_args!("pinion-bench: {hint}")));
+        std::process::exit(error.exit_code())
+    })
 }
 
 /// Returns a flag that SIGINT and SIGTERM set, so that a run can end early and stop the servers that it started.

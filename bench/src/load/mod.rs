@@ -10,6 +10,7 @@ pub mod client;
 pub mod counters;
 pub mod drive;
 pub mod host_gaps;
+pub mod memtier_flags;
 pub mod protocol;
 pub mod report;
 pub mod schedule;
@@ -61,7 +62,7 @@ pub fn per_get(keys: u32) -> String {
 /// Runs the load. Fails if the server returned a wrong reply.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let target = options.target()?;
-    let workload = options.requests.workload();
+    let workload = options.workload()?;
     let headline = options.headline(&target, &workload, options.connections, &options.pacing());
     print::opening(&headline, options.json.is_some() || options.hdr.is_some())?;
     let load = options.load(&target, &workload)?;

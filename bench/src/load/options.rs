@@ -1,4 +1,4 @@
-//! Command-line flags of a load. Long option names of memtier_benchmark work as aliases.
+//! Command-line flags of a load. Those of memtier_benchmark work too; `memtier_flags` has the exceptions.
 
 use std::fmt::Display;
 use std::io;
@@ -11,6 +11,7 @@ use harness::keys::Popularity;
 use harness::stats::grouped;
 
 use super::drive::{Load, Pacing, Until};
+use super::memtier_flags::Implied;
 use super::per_get;
 use super::protocol::Protocol;
 use super::schedule::Arrivals;
@@ -29,7 +30,7 @@ const KEYS_PER_GET_MAX: u32 = 10_000;
 pub struct Options {
     #[command(flatten)]
     pub server: ServerOptions,
-    /// Client connections
+    /// Client connections of all threads together
     #[arg(long, short, visible_alias = "clients", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub connections: u32,
@@ -51,15 +52,24 @@ pub struct Options {
     pub host_gaps: Vec<usize>,
     #[command(flatten)]
     pub requests: RequestOptions,
+    /// Number the keys from this one up to and including --key-maximum, as memtier_benchmark does
+    #[arg(long, value_name = "NUMBER", conflicts_with = "verify")]
+    pub key_minimum: Option<u64>,
     /// Stop after this many requests
     #[arg(long, short = 'n', conflicts_with = "seconds")]
     pub requests_total: Option<u64>,
+    /// Stop after this many requests times --connections
+    #[arg(long = "requests", value_name = "REQUESTS", conflicts_with_all = ["seconds", "requests_total"])]
+    pub requests_per_connection: Option<u64>,
     /// Stop after this many seconds [default: 10]
     #[arg(long, short, visible_alias = "test-time")]
     pub seconds: Option<f64>,
     /// Open loop: requests per second of all connections, sent on time whether or not earlier ones are answered
     #[arg(long, value_parser = parse_rate)]
     pub rate: Option<f64>,
+    /// Open loop: as --rate, but for each connection
+    #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "rate")]
+    pub rate_limiting: Option<u32>,
     /// Open loop: how the requests are spread over time
     #[arg(long, value_enum, default_value_t = Arrivals::Poisson, requires = "rate")]
     pub arrivals: Arrivals,
@@ -82,6 +92,8 @@ pub struct Options {
     /// Write the report here as JSON, for `report`
     #[arg(long, visible_alias = "json-out-file", value_name = "FILE")]
     pub json: Option<PathBuf>,
+    #[command(flatten)]
+    _implied: Implied,
 }
 
 /// Flags that select the server.
@@ -94,7 +106,7 @@ pub struct ServerOptions {
     #[arg(long, short, default_value_t = 6379)]
     pub port: u16,
     /// Server's unix socket, instead of host and port
-    #[arg(long, visible_alias = "unix-socket", conflicts_with_all = ["host", "port"])]
+    #[arg(long, short = 'S', visible_alias = "unix-socket", conflicts_with_all = ["host", "port"])]
     pub unix: Option<PathBuf>,
     /// Server's URI, instead of host and port: redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS
     #[arg(long, short, visible_alias = "url", conflicts_with_all = ["host", "port", "unix", "select_db"])]
@@ -181,6 +193,7 @@ impl RequestOptions {
         Workload {
             key_prefix: self.key_prefix.clone(),
             key_digits: 0,
+            key_first: 0,
             key_count: self.distribution.key_count().unwrap_or(self.keys),
             popularity: self.distribution.clone(),
             keys_per_get: self.keys_per_get,
@@ -249,6 +262,23 @@ impl Options {
         self.server.target()
     }
 
+    /// Builds the workload from the flags.
+    ///
+    /// # Errors
+    /// The range of keys is empty.
+    pub fn workload(&self) -> io::Result<Workload> {
+        let workload = self.requests.workload();
+        let Some(key_first) = self.key_minimum else { return Ok(workload) };
+        let others = self.requests.keys.checked_sub(key_first);
+        let others = others.ok_or_else(|| io::Error::other("--key-minimum must not exceed --key-maximum"))?;
+        Ok(Workload { key_first, key_count: workload.popularity.key_count().unwrap_or(others + 1), ..workload })
+    }
+
+    /// Requests per second of all connections; `None` for a closed loop.
+    pub fn total_rate(&self) -> Option<f64> {
+        self.rate.or(self.rate_limiting.map(|rate| f64::from(rate) * f64::from(self.connections)))
+    }
+
     /// Builds the load from the flags.
     ///
     /// # Errors
@@ -267,16 +297,17 @@ impl Options {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, refusal));
         }
         let (credentials, database) = self.server.login()?;
+        let requests = self.requests_per_connection.map(|count| count.saturating_mul(self.connections.into()));
         Ok(Load {
             credentials,
             database,
             connections: self.connections as usize,
             pipeline: self.pipeline,
-            pacing: match self.rate {
+            pacing: match self.total_rate() {
                 None => Pacing::Closed,
                 Some(rate) => Pacing::Open { rate, arrivals: self.arrivals },
             },
-            until: match self.requests_total {
+            until: match self.requests_total.or(requests) {
                 Some(count) => Until::Requests(count),
                 None => Until::Elapsed(seconds(self.seconds.unwrap_or(DEFAULT_SECONDS))?),
             },
@@ -294,7 +325,7 @@ impl Options {
 
     /// Describes the pacing.
     pub fn pacing(&self) -> String {
-        match self.rate {
+        match self.total_rate() {
             None => "closed loop".to_owned(),
             Some(rate) => format!("open loop at {} per second", grouped(rate as u64)),
         }

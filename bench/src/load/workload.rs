@@ -78,6 +78,8 @@ pub struct Workload {
     pub key_prefix: String,
     /// The width to which the numbers in keys are padded with zeros.
     pub key_digits: usize,
+    /// The number in the name of the first key.
+    pub key_first: u64,
     /// Number of keys.
     pub key_count: u64,
     /// How keys are chosen.
@@ -107,6 +109,7 @@ impl Default for Workload {
         Workload {
             key_prefix: "key:".into(),
             key_digits: 0,
+            key_first: 0,
             key_count: 100_000,
             popularity: Popularity::Uniform,
             keys_per_get: 1,
@@ -250,16 +253,18 @@ struct KeyName {
     text: Vec<u8>,
     prefix_bytes: usize,
     digits_min: usize,
+    first: u64,
 }
 
 impl KeyName {
-    fn new(prefix: &str, digits_min: usize) -> KeyName {
-        KeyName { text: prefix.as_bytes().to_vec(), prefix_bytes: prefix.len(), digits_min }
+    fn new(workload: &Workload) -> KeyName {
+        let text = workload.key_prefix.as_bytes().to_vec();
+        KeyName { prefix_bytes: text.len(), text, digits_min: workload.key_digits, first: workload.key_first }
     }
 
     fn of(&mut self, key: u64) -> &[u8] {
         let mut buffer = itoa::Buffer::new();
-        let digits = buffer.format(key).as_bytes();
+        let digits = buffer.format(self.first + key).as_bytes();
         self.text.truncate(self.prefix_bytes);
         self.text.resize(self.prefix_bytes + self.digits_min.saturating_sub(digits.len()), b'0');
         self.text.extend_from_slice(digits);
@@ -287,7 +292,7 @@ impl Generator {
             values: Values::new(&workload.sizes),
             versions,
             rng: Xoshiro256PlusPlus::seed_from_u64(workload.seed),
-            name: KeyName::new(&workload.key_prefix, workload.key_digits),
+            name: KeyName::new(workload),
         }
     }
 
@@ -546,7 +551,7 @@ mod tests {
 
     #[test]
     fn numbers_in_keys_are_padded_to_a_minimum_width() {
-        let mut name = KeyName::new("key:", 3);
+        let mut name = KeyName::new(&Workload { key_digits: 3, ..Workload::default() });
         assert_eq!(name.of(1234), b"key:1234");
         assert_eq!(name.of(7), b"key:007");
     }

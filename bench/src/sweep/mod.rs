@@ -31,7 +31,7 @@ pub struct Options {
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
     steps: u32,
     /// Client counts to run in turn, instead of rates: 1,10,100
-    #[arg(long, value_delimiter = ',', conflicts_with_all = ["steps", "rate"])]
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["steps", "rate", "rate_limiting", "requests_per_connection"])]
     staircase: Vec<u32>,
 }
 
@@ -64,7 +64,7 @@ pub struct SweepReport {
 /// The server is unreachable or disconnects.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let target = options.load.target()?;
-    let workload = options.load.requests.workload();
+    let workload = options.load.workload()?;
     let headline = options.headline(&target, &workload);
     print::opening(&headline, options.load.json.is_some())?;
     let base = options.load.load(&target, &workload)?;
@@ -95,7 +95,7 @@ fn by_rate(options: &Options, base: &Load<'_>, report: &mut SweepReport, stop: &
     let saturation = report.saturation.insert(LoadReport::of(&measure("saturation", &closed, stop)?));
     let line = format!("saturated at {} requests per second", grouped(saturation.rate as u64));
     print::opening(line, options.load.json.is_some())?;
-    let most = options.load.rate.unwrap_or(saturation.rate);
+    let most = options.load.total_rate().unwrap_or(saturation.rate);
     for number in 1..=options.steps {
         if stop.load(Ordering::Relaxed) {
             return Ok(());
@@ -136,7 +136,7 @@ impl Options {
             let clients = joined(&clients.iter().map(String::as_str).collect::<Vec<&str>>());
             return self.load.headline(target, workload, clients, "closed loops");
         }
-        let most = self.load.rate.map_or_else(
+        let most = self.load.total_rate().map_or_else(
             || "what a closed loop reaches".to_owned(),
             |rate| format!("{} per second", grouped(rate as u64)),
         );

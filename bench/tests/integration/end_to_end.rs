@@ -294,6 +294,14 @@ fn a_refused_connection_is_reported_in_one_line() {
 }
 
 #[test]
+fn all_refused_flags_of_memtier_are_named_at_once() {
+    let output = load("1", &["-s", "localhost", "--hide-histogram", "--randomize"]);
+    let expected = "pinion-bench: memtier_benchmark's -s: use --server HOST; here -s is --seconds\n\
+                    pinion-bench: memtier_benchmark's --randomize: use --seed NUMBER\n";
+    assert_eq!((output.status.code(), String::from_utf8(output.stderr).unwrap().as_str()), (Some(2), expected));
+}
+
+#[test]
 fn a_load_can_use_tls_and_a_uri() {
     let authority = testkit::Authority::default();
     let files = authority.issue("both");
