@@ -5,6 +5,7 @@ use harness::stats::grouped;
 use super::clusters;
 use super::origins;
 use super::page::Headline;
+use super::samples::at_or_above;
 use super::source::{Results, Source};
 use super::unit::Unit;
 use crate::compare::memory::MemoryReport;
@@ -35,8 +36,7 @@ pub fn headline(source: &Source) -> Headline {
         Results::Cluster(report) => (clusters::headline(report), Vec::new()),
         Results::Origin(report) => (origins::headline(report), Vec::new()),
         Results::Curve(points) => {
-            let p99 = points.iter().find(|(quantile, _)| *quantile >= 0.99);
-            (p99.map(|(_, us)| (Unit::Us.write(*us), "p99".into())).into_iter().collect(), Vec::new())
+            (at_or_above(points, 0.99).map(|us| (Unit::Us.write(us), "p99".into())).into_iter().collect(), Vec::new())
         }
     };
     let what = source.about().map(|about| about.title.clone()).unwrap_or_default();

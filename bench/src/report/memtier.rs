@@ -3,10 +3,10 @@
 
 use harness::about::About;
 use harness::stats::grouped;
-use hdrhistogram::Histogram;
 use serde_json::Value;
 
-use super::hdr;
+use super::hdr::encoding::{Decoder, INFLATED_BYTES_MAX};
+use super::samples::{Samples, at_or_above};
 use crate::load::report::{Latency, LoadReport};
 
 const US_PER_MS: f64 = 1000.0;
@@ -27,17 +27,17 @@ pub fn repaired(text: &str) -> Option<String> {
 }
 
 /// The latency histogram of `totals`, in microseconds; `None` if it is missing or empty.
-pub fn histogram_us(totals: &Value) -> Option<Histogram<u64>> {
-    let packed = totals["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"].as_str();
-    packed.and_then(hdr::histogram).filter(|histogram| !histogram.is_empty())
+pub fn histogram_us(totals: &Value) -> Option<Samples> {
+    let packed = totals["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"].as_str()?;
+    Decoder { unit_us: 1.0, budget_bytes: INFLATED_BYTES_MAX }.decode(packed).ok().filter(|it| it.total() > 0)
 }
 
 /// The sum of the commands' histograms. For several runs, some versions write no latencies into the totals.
-fn summed_histogram_us(stats: &Value) -> Option<Histogram<u64>> {
+fn summed_histogram_us(stats: &Value) -> Option<Samples> {
     let mut histograms = stats.as_object()?.values().filter_map(histogram_us);
     let mut sum = histograms.next()?;
-    sum.auto(true);
-    histograms.try_for_each(|histogram| sum.add(histogram)).ok().map(|()| sum)
+    histograms.for_each(|histogram| sum.add(&histogram));
+    Some(sum)
 }
 
 /// Describes the run's configuration, as far as the file records it.
@@ -87,26 +87,13 @@ pub fn read(file: &Value, stats: &Value) -> Result<LoadReport, String> {
     }
     curve.sort_by(|a, b| a.0.total_cmp(&b.0));
     let histogram = histogram_us(totals).or_else(|| summed_histogram_us(stats));
-    let time_us = |name: &str, derive: fn(&Histogram<u64>) -> f64| {
-        number(name).map(|ms| histogram.as_ref().filter(|_| ms == 0.0).map_or(ms * US_PER_MS, derive))
-    };
-    let max_us = time_us("Max Latency", |histogram| histogram.max() as f64)?;
-    let at = |quantile: f64| match &histogram {
-        Some(histogram) => histogram.value_at_quantile(quantile) as f64,
-        // Fall back to the next higher printed percentile, which is an upper bound.
-        None => curve.iter().find(|(at, _)| *at >= quantile - 1e-9).map_or(max_us, |(_, us)| *us),
-    };
-    let latency = Latency {
-        count: number("Count")? as u64,
-        mean_us: time_us("Average Latency", Histogram::mean)?,
-        stdev_us: histogram.as_ref().map_or(0.0, |histogram| histogram.stdev()),
-        p50_us: at(0.5),
-        p90_us: at(0.9),
-        p99_us: at(0.99),
-        p999_us: at(0.999),
-        p9999_us: at(0.9999),
-        max_us,
-        curve: histogram.as_ref().map_or_else(|| curve.clone(), hdr::points),
+    let (count, mean_us) = (number("Count")? as u64, number("Average Latency")? * US_PER_MS);
+    let max_us = number("Max Latency")? * US_PER_MS;
+    let at = |quantile: f64| at_or_above(&curve, quantile).unwrap_or(max_us);
+    let [p50_us, p90_us, p99_us, p999_us, p9999_us] = [0.5, 0.9, 0.99, 0.999, 0.9999].map(at);
+    let latency = match histogram {
+        Some(histogram) => Latency { count, ..histogram.latency() },
+        None => Latency { count, mean_us, stdev_us: 0.0, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us, curve },
     };
     let (requests, rate) = (latency.count, number("Ops/sec")?);
     let seconds = requests as f64 / rate.max(1.0);
@@ -123,6 +110,7 @@ pub fn read(file: &Value, stats: &Value) -> Result<LoadReport, String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::hdr;
     use super::*;
 
     /// Totals in the format of version 2, with `more` fields added.

@@ -15,6 +15,7 @@ mod headline;
 pub mod memtier;
 mod origins;
 mod page;
+mod samples;
 mod sections;
 mod source;
 mod unit;

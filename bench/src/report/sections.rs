@@ -9,6 +9,7 @@ use super::grid::{Cell, Grid, Mark};
 use super::headline::headline;
 use super::origins;
 use super::page::{Note, Page, Section};
+use super::samples::at_or_above;
 use super::source::{Results, Source};
 use super::unit::Unit;
 use crate::compare::report::CompareReport;
@@ -138,8 +139,7 @@ fn curve_grid(curves: &[(&str, &[(f64, f64)])]) -> Grid {
     let mut grid =
         Grid::new([("", ""), ("p50", "p50 µs"), ("p99", "p99 µs"), ("p99.9", "p99.9 µs"), ("max", "max µs")]);
     for (name, points) in curves {
-        let at = |wanted: f64| points.iter().find(|(quantile, _)| *quantile >= wanted).map(|(_, us)| *us);
-        let cells = [0.5, 0.99, 0.999, 1.0].map(|quantile| Cell::known(at(quantile), Unit::Us));
+        let cells = [0.5, 0.99, 0.999, 1.0].map(|quantile| Cell::known(at_or_above(points, quantile), Unit::Us));
         grid.rows.push(std::iter::once(Cell::from(*name)).chain(cells).collect());
     }
     grid

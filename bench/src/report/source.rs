@@ -10,7 +10,7 @@ use serde_json::Value;
 use serde_json::error::Category;
 use system_tests::cluster::outcome::ClusterReport;
 
-use super::hdr::{self, Latencies, TimeUnit};
+use super::hdr::{self, Curve, Latencies, TimeUnit};
 use super::memtier;
 use crate::compare::report::CompareReport;
 use crate::input;
@@ -22,6 +22,11 @@ use crate::sweep::SweepReport;
 /// The suffix of every error message.
 const EXPECTED: &str = "expected what --json of load, sweep, compare, replay, cluster or origin writes, \
                         memtier_benchmark's --json-out-file, or an HdrHistogram percentile table or log";
+
+/// The most text in a file, after decompression.
+const TEXT_BYTES_MAX: usize = 256 << 20;
+/// This many leading bytes decide whether a file is text.
+const HEAD_BYTES: usize = 1024;
 
 /// Results under a name.
 #[derive(Debug, Serialize)]
@@ -65,16 +70,17 @@ impl Source {
         let wrong = |what: String| io::Error::other(format!("{}: {what}", path.display()));
         let text = read_text(&path).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => wrong(format!("is not a text file; {EXPECTED}")),
+            io::ErrorKind::FileTooLarge => wrong(error.to_string()),
             _ => wrong(format!("{error}; {EXPECTED}")),
         })?;
-        if let Some(read) = hdr::read(&text, hdr_unit) {
-            let Latencies { curves, assumed } = read.map_err(wrong)?;
+        if let Some(Latencies { curves, assumed, warning }) = hdr::read(&text, hdr_unit).map_err(wrong)? {
+            warning.inspect(|warning| print::stderr(format_args!("{}: {warning}", path.display())));
             if let Some(unit) = assumed {
                 let (path, unit) = (path.display(), unit.name());
                 print::stderr(format_args!("{path} states no unit: assuming {unit}; override with --hdr-unit"));
             }
             let named = |tag: String| if tag.is_empty() { name.clone() } else { format!("{name}, {tag}") };
-            let source = |(tag, points)| Source { name: named(tag), results: Results::Curve(points) };
+            let source = |Curve { tag, points }| Source { name: named(tag), results: Results::Curve(points) };
             return Ok(curves.into_iter().map(source).collect());
         }
         let mut sources = parse(&text).map_err(wrong)?;
@@ -127,9 +133,19 @@ pub fn disambiguate(sources: &mut [Source]) {
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    input::text(input::open(path)?)?.read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    input::text(input::open(path)?)?.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > TEXT_BYTES_MAX {
+        let text = format!("has more than {} MiB of text: split it", TEXT_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+    }
+    // A date in a log's comments may be in a legacy code page.
+    String::from_utf8(bytes).or_else(|error| {
+        match input::is_text(&error.as_bytes()[..error.as_bytes().len().min(HEAD_BYTES)]) {
+            true => Ok(String::from_utf8_lossy(error.as_bytes()).into_owned()),
+            false => Err(io::ErrorKind::InvalidData.into()),
+        }
+    })
 }
 
 fn split_name(input: &str, is_named: bool) -> (String, PathBuf) {

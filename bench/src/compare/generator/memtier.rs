@@ -70,8 +70,8 @@ pub fn parse(output: &str, json: &str, duration: Duration) -> Result<Completed, 
     let histogram = histogram_us(totals).ok_or("completed no request, or is too old to write a histogram")?;
     // The histogram has every reply, whereas `Count` can lack the last few.
     let mut tally = Counters::new();
-    for step in histogram.iter_recorded() {
-        tally.other_ns.saturating_record_n(step.value_iterated_to() * 1000, step.count_at_value());
+    for (us, count) in histogram.iter() {
+        tally.other_ns.saturating_record_n((us * 1000.0) as u64, count);
     }
     // Hits and misses are given only as rates, but their ratio is right.
     let [hits, misses] = ["Hits/sec", "Misses/sec"].map(|name| totals[name].as_f64().unwrap_or(0.0));

@@ -5,15 +5,16 @@
 //! - An interval log has an encoded histogram on each line, optionally tagged. memtier_benchmark and YCSB record
 //!   microseconds; others record nanoseconds, as HistogramLogProcessor expects.
 
-use std::collections::BTreeMap;
+pub mod encoding;
+mod log;
+mod table;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use hdrhistogram::Histogram;
-use hdrhistogram::serialization::Deserializer;
-use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
+use super::samples::Points;
 
-use crate::load::report::HDR_TICKS_PER_HALF;
+/// The most tags or tables in a file.
+const CURVES_MAX: usize = 1000;
+/// No line of numbers is longer.
+const NUMBERS_BYTES_MAX: usize = 1000;
 
 /// The unit of a file's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -49,108 +50,74 @@ impl TimeUnit {
     }
 }
 
-/// (quantile, microseconds), from the fastest to the slowest.
-pub type Points = Vec<(f64, f64)>;
-
 /// The contents of a file.
 #[derive(Debug, PartialEq)]
 pub struct Latencies {
-    /// One curve per interval tag. The tag is usually empty.
-    pub curves: Vec<(String, Points)>,
+    /// One curve per table, or per tag of a log.
+    pub curves: Vec<Curve>,
     /// The unit that was assumed because the file states none.
     pub assumed: Option<TimeUnit>,
+    /// What was skipped.
+    pub warning: Option<String>,
+}
+
+/// One latency distribution.
+#[derive(Debug, Default, PartialEq)]
+pub struct Curve {
+    /// What distinguishes it from the others of its file; usually empty.
+    pub tag: String,
+    /// Its percentiles.
+    pub points: Points,
 }
 
 /// Parses either format; `None` if the text is neither.
 ///
 /// # Errors
-/// A log has an invalid line, or no samples.
-pub fn read(text: &str, told: Option<TimeUnit>) -> Option<Result<Latencies, String>> {
-    let is_log = text.lines().any(|line| line.starts_with("#[Histogram log format") || line.starts_with("\"StartT"));
-    let known = told.or_else(|| known_unit(text));
-    let latencies = |usual: TimeUnit, curves: Vec<(String, Points)>| {
-        let us = known.unwrap_or(usual).us();
-        let in_us = |points: Points| points.into_iter().map(|(quantile, value)| (quantile, value * us)).collect();
-        Latencies {
-            curves: curves.into_iter().map(|(tag, points)| (tag, in_us(points))).collect(),
-            assumed: known.is_none().then_some(usual),
-        }
-    };
-    if is_log {
-        return Some(intervals(text).map(|curves| latencies(TimeUnit::Ns, curves)));
+/// A line is invalid, a log has no samples, or the text exceeds the limits.
+pub fn read(text: &str, told: Option<TimeUnit>) -> Result<Option<Latencies>, String> {
+    if text.trim_start().starts_with('{') {
+        return Ok(None);
     }
-    let points = table(text).filter(|points| !points.is_empty())?;
-    Some(Ok(latencies(TimeUnit::Ms, vec![(String::new(), points)])))
+    let is_log = text.lines().map(str::trim).any(log::is_log_line);
+    let known = told.or_else(|| known_unit(text));
+    let unit = known.unwrap_or(if is_log { TimeUnit::Ns } else { TimeUnit::Ms });
+    let (curves, warning) = if is_log { log::read(text, unit.us())? } else { (table::read(text, unit.us())?, None) };
+    Ok((!curves.is_empty()).then(|| Latencies { curves, assumed: known.is_none().then_some(unit), warning }))
 }
 
 /// The unit that the text states, or that its producer is known to use.
 fn known_unit(text: &str) -> Option<TimeUnit> {
-    let has = |start: &str| text.lines().any(|line| line.starts_with(start));
+    let has = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
     // Recognise tables from our older versions, which state no unit: they lack a line that all other tools write.
     let is_ours = has("#[Unit    = microseconds]") || has("#[Max ") && !has("#[Buckets ");
     let is_memtier = text.lines().any(|line| line.ends_with("HDR latency histogram results]"));
     (is_ours || is_memtier || has("#[Logging for: ")).then_some(TimeUnit::Us)
 }
 
-/// Parses lines of "value percentile count inverse" into (quantile, value); `None` if a line differs. The table ends at
-/// its comments, after which wrk2 prints other text.
-fn table(text: &str) -> Option<Points> {
-    let fields = |line: &str| {
-        let fields = line.split([' ', ',', '\t']).map(|field| field.trim_matches('"').to_owned());
-        fields.filter(|field| !field.is_empty()).collect::<Vec<String>>()
-    };
-    let is_head = |line: &str| fields(line).starts_with(&["Value".to_owned(), "Percentile".to_owned()]);
-    let rows = text.lines().skip_while(|line| !is_head(line)).skip(1).filter(|line| !line.trim().is_empty());
-    let row = |line: &str| match &fields(line)[..] {
-        [value, quantile, ..] => Some((quantile.parse().ok()?, value.parse().ok()?)),
-        _ => None,
-    };
-    rows.take_while(|line| !line.starts_with('#')).map(row).collect()
-}
-
-/// (quantile, value) of all intervals together, by their tags.
-fn intervals(text: &str) -> Result<Vec<(String, Points)>, String> {
-    let mut sums: BTreeMap<String, Histogram<u64>> = BTreeMap::new();
-    for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        let wrong = |what: &str| format!("line {} {what}", number + 1);
-        let line = format!("{line}\n");
-        for entry in IntervalLogIterator::new(line.as_bytes()) {
-            let LogEntry::Interval(interval) = entry.map_err(|_| wrong("is not an interval of a histogram log"))?
-            else {
-                continue;
-            };
-            let histogram = histogram(interval.encoded_histogram())
-                .ok_or_else(|| wrong("has no complete HdrHistogram V2 histogram"))?;
-            let tag = interval.tag().map_or_else(String::new, |tag| tag.as_str().to_owned());
-            match sums.get_mut(&tag) {
-                Some(sum) => sum.add(histogram).map_err(|_| wrong("has latencies beyond those before it"))?,
-                None => drop(sums.insert(tag, histogram)),
-            }
-        }
+/// Parses numbers that are separated by spaces, semicolons or commas. Some locales write a decimal comma.
+fn numbers(line: &str) -> Option<Vec<f64>> {
+    if line.len() > NUMBERS_BYTES_MAX {
+        return None;
     }
-    sums.retain(|_, histogram| !histogram.is_empty());
-    if sums.is_empty() {
-        return Err("is a histogram log without a latency: the run that wrote it answered nothing".into());
+    let is_csv = !line.contains([' ', '\t', ';', '"']) || line.contains(',') && line.contains('.');
+    let mut fields: Vec<String> = match is_csv {
+        true => line.split(',').map(|field| field.trim().replace('"', "")).collect(),
+        false => line.split([' ', '\t', ';', '"']).filter(|it| *it != ",").map(|it| it.replace(',', ".")).collect(),
+    };
+    fields.retain(|field| !field.is_empty());
+    if is_csv && fields.len() >= 6 && !line.contains('.') {
+        // Decimal commas in CSV. Only the first two numbers are used, and both have a fraction.
+        fields = fields.chunks(2).map(|parts| parts.join(".")).collect();
     }
-    Ok(sums.into_iter().map(|(tag, histogram)| (tag, points(&histogram))).collect())
-}
-
-/// Decodes a histogram from an interval log or from memtier_benchmark's JSON.
-pub fn histogram(encoded: &str) -> Option<Histogram<u64>> {
-    let bytes = STANDARD.decode(encoded.trim()).ok()?;
-    let mut histogram = Deserializer::new().deserialize(&mut bytes.as_slice()).ok()?;
-    histogram.auto(true);
-    Some(histogram)
-}
-
-/// (quantile, value) on the grid of HdrHistogram's tools.
-pub fn points(histogram: &Histogram<u64>) -> Points {
-    let steps = histogram.iter_quantiles(HDR_TICKS_PER_HALF);
-    steps.map(|step| (step.quantile_iterated_to(), step.value_iterated_to() as f64)).collect()
+    let number = |(at, field): (usize, &String)| field.parse().ok().or((at > 1).then_some(f64::NAN));
+    fields.iter().enumerate().map(number).collect()
 }
 
 #[cfg(test)]
 pub mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use hdrhistogram::Histogram;
     use hdrhistogram::serialization::{Serializer as _, V2DeflateSerializer};
 
     use super::*;
@@ -170,7 +137,7 @@ pub mod tests {
     fn check(text: &str, told: Option<TimeUnit>, p50_us: f64, assumed: Option<TimeUnit>) {
         let read = read(text, told).unwrap().unwrap();
         assert_eq!(read.assumed, assumed, "{text}");
-        let [(tag, points)] = &read.curves[..] else { panic!("{:?}", read.curves) };
+        let [Curve { tag, points }] = &read.curves[..] else { panic!("{:?}", read.curves) };
         let (_, us) = points.iter().find(|(quantile, _)| *quantile >= 0.5).unwrap();
         assert!(tag.is_empty() && (us - p50_us).abs() <= p50_us / 1000.0, "{us}, not {p50_us}: {text}");
     }
@@ -203,6 +170,55 @@ pub mod tests {
     }
 
     #[test]
+    fn tables_are_read_in_every_layout() {
+        let (header, rows) = C_TABLE.split_once('\n').unwrap();
+        for text in [
+            C_TABLE.replace("\n#", "\n    #"),
+            C_TABLE.replace('\n', " \r\n"),
+            C_TABLE.replace('.', ",").replace("inf", "∞"),
+            rows.to_owned(),
+            format!("{header}\n1.371,0.5,2,2.00\n2.0,1.0,4,Infinity\nRequests/sec: 9\n"),
+            format!("{header}\n1,371,0,500,2,2,00\n2,000,1,000,4,Infinity\n"),
+            format!("{header}\n\"1,371\",\"0,5\",2,\"2,00\"\n"),
+            "Value;Percentile\n1,371;0,5\n".to_owned(),
+        ] {
+            check(&text, None, 1371.0, Some(TimeUnit::Ms));
+        }
+        for row in ["oops", "1.371 50.0 9 2.0", "-1.371 0.5 9 2.0"] {
+            let error = read(&C_TABLE.replace("1.371     0.500000", row), None).unwrap_err();
+            assert!(error.starts_with("line 4 is not a row"), "{row}: {error}");
+        }
+    }
+
+    #[test]
+    fn both_tables_of_wrk2_are_read() {
+        let text = format!("{C_TABLE}---\n Latency Distribution (HdrHistogram - Uncorrected Latency (x))\n{C_TABLE}");
+        let curves = read(&text, None).unwrap().unwrap().curves;
+        let tables: Vec<(&str, usize)> = curves.iter().map(|curve| (&curve.tag[..], curve.points.len())).collect();
+        assert_eq!(tables, [("", 3), ("uncorrected", 3)]);
+    }
+
+    #[test]
+    fn a_log_needs_no_header_and_may_end_in_the_middle_of_a_line() {
+        let line = format!("1,000,2,000,0,5,{} \n", packed(1..=1000));
+        for (text, is_cut) in [(line.clone(), false), (format!("{line}{}", &line[..40]), true)] {
+            check(&text, None, 0.5, Some(TimeUnit::Ns));
+            assert_eq!(read(&text, None).unwrap().unwrap().warning.is_some(), is_cut);
+        }
+        let error = read(&format!("{line}{}\n{line}", &line[..40]), None).unwrap_err();
+        assert!(error.starts_with("line 2 has no complete"), "{error}");
+    }
+
+    #[test]
+    fn too_many_tags_or_tables_are_refused() {
+        let histogram = packed([1]);
+        let log: String = (0..=CURVES_MAX).map(|tag| format!("Tag={tag},1.0,1.0,1.0,{histogram}\n")).collect();
+        for text in [log, C_TABLE.repeat(CURVES_MAX + 1)] {
+            assert!(read(&text, None).unwrap_err().contains("exceeds the limits"));
+        }
+    }
+
+    #[test]
     fn logs_of_every_producer_are_read() {
         let log = |comment: &str, intervals: &str| {
             let legend = "\"StartTimestamp\",\"EndTimestamp\",\"Interval_Max\",\"Interval_Compressed_Histogram\"";
@@ -219,7 +235,7 @@ pub mod tests {
         check(&log("Logging for: READ", &parts), None, 500.0, None);
 
         let tagged = log("x", &format!("Tag=GET,{whole}Tag=SET,{whole}"));
-        let tags: Vec<String> = read(&tagged, None).unwrap().unwrap().curves.into_iter().map(|(tag, _)| tag).collect();
+        let tags: Vec<String> = read(&tagged, None).unwrap().unwrap().curves.into_iter().map(|it| it.tag).collect();
         assert_eq!(tags, ["GET", "SET"]);
 
         for (intervals, what) in [
@@ -227,7 +243,7 @@ pub mod tests {
             ("1.000,2.000,9.0,HISTF\n", "line 5 has no complete HdrHistogram"),
             ("hello\n", "line 5 is not an interval"),
         ] {
-            let error = read(&log("x", intervals), None).unwrap().unwrap_err();
+            let error = read(&log("x", intervals), None).unwrap_err();
             assert!(error.contains(what), "{error}");
         }
     }
@@ -235,7 +251,7 @@ pub mod tests {
     #[test]
     fn other_texts_are_neither() {
         for text in ["", "hello", "Value Percentile\n", "Value Percentile\n1 x\n", "{}"] {
-            assert_eq!(read(text, None), None, "{text}");
+            assert_eq!(read(text, None), Ok(None), "{text}");
         }
     }
 }
