@@ -150,6 +150,9 @@ impl CellReport {
             caveat::is_late(Some(self.rounds.median(|round| lag(round).unwrap_or(0.0))), self.rounds.median(latency))
         };
         let mut caveats = Vec::new();
+        if self.fault_count() > 0 || !self.errors.is_empty() {
+            caveats.push(Caveat::Faults);
+        }
         if is_late(|round| round.lag_p99_us, |round| round.p99_us) {
             caveats.push(Caveat::LoadWasLate);
         } else if is_late(|round| round.lag_p999_us, |round| round.p999_us) {

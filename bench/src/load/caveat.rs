@@ -1,6 +1,7 @@
 //! Detects runs whose results do not reflect the server's speed.
 
 use harness::stats::joined;
+use serde::{Deserialize, Serialize};
 
 use super::report::LoadReport;
 
@@ -15,8 +16,15 @@ const BUSY_MIN: f64 = 0.95;
 const NAMES_MAX: usize = 3;
 
 /// A reason to distrust a result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Caveat {
+    /// No request got a reply.
+    NoReplies,
+    /// Requests were answered wrongly or not at all, or connections broke.
+    Faults,
+    /// memtier_benchmark's replies have the size of errors.
+    UncountedErrors,
     /// Open loop: send lag makes up most of the median or p99 latency.
     LoadWasLate,
     /// Closed loop: the load threads were saturated, but the server was not.
@@ -28,7 +36,15 @@ pub enum Caveat {
 }
 
 impl Caveat {
-    const ALL: [Caveat; 4] = [Caveat::LoadWasLate, Caveat::LoadWasBusy, Caveat::ReadsMissed, Caveat::TailWasLate];
+    const ALL: [Caveat; 7] = [
+        Caveat::NoReplies,
+        Caveat::Faults,
+        Caveat::UncountedErrors,
+        Caveat::LoadWasLate,
+        Caveat::LoadWasBusy,
+        Caveat::ReadsMissed,
+        Caveat::TailWasLate,
+    ];
 
     /// False if only the tail latency is affected.
     pub fn is_severe(self) -> bool {
@@ -43,6 +59,8 @@ impl Caveat {
     /// A short label to show next to a result.
     pub fn name(self) -> &'static str {
         match self {
+            Caveat::NoReplies => "no request was answered",
+            Caveat::Faults | Caveat::UncountedErrors => "requests failed",
             Caveat::LoadWasLate | Caveat::LoadWasBusy => "the load was the limit",
             Caveat::ReadsMissed => "nearly all reads missed",
             Caveat::TailWasLate => "the tail is the load's lag",
@@ -52,6 +70,12 @@ impl Caveat {
     /// An explanation, with a fix.
     pub fn text(self) -> &'static str {
         match self {
+            Caveat::NoReplies => "no request was answered: check the server's address and protocol",
+            Caveat::Faults => "requests failed or connections broke, which distorts these results: fix the cause first",
+            Caveat::UncountedErrors => {
+                "requests failed: replies have the size of errors such as NOAUTH or OOM, which memtier_benchmark \
+                 counts as successes; its output has the messages"
+            }
             Caveat::LoadWasLate => {
                 "the load was the limit, not the server: requests left so late that these latencies are mostly the \
                  load's own lag; use more --threads, each with its own --core, or a quieter machine"
@@ -68,6 +92,11 @@ impl Caveat {
     }
 }
 
+/// True if a run with these caveats can be called better or worse than another.
+pub fn is_valid(caveats: &[Caveat]) -> bool {
+    !caveats.iter().any(|caveat| caveat.is_severe())
+}
+
 /// True if send lag makes up most of the latency.
 pub fn is_late(lag_us: Option<f64>, latency_us: f64) -> bool {
     lag_us.is_some_and(|lag_us| lag_us > 0.0 && lag_us >= LAG_SHARE_MIN * latency_us)
@@ -81,13 +110,16 @@ pub fn is_empty_cache(hits: u64, misses: u64) -> bool {
 impl LoadReport {
     /// All caveats that apply, the most severe first.
     pub fn caveats(&self) -> Vec<Caveat> {
-        Caveat::ALL.into_iter().filter(|caveat| self.has(*caveat)).collect()
+        Caveat::ALL.into_iter().filter(|caveat| self.has(*caveat) || self.stated_caveats.contains(caveat)).collect()
     }
 
     fn has(&self, caveat: Caveat) -> bool {
         let latency = &self.latency;
         let was_late = is_late(self.lag_p50_us, latency.p50_us) || is_late(self.lag_p99_us, latency.p99_us);
         match caveat {
+            Caveat::NoReplies => self.requests == 0,
+            Caveat::Faults => self.faults() > 0 || !self.errors.is_empty(),
+            Caveat::UncountedErrors => false,
             Caveat::LoadWasLate => was_late,
             Caveat::TailWasLate => !was_late && is_late(self.lag_p999_us, latency.p999_us),
             Caveat::LoadWasBusy => {

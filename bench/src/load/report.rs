@@ -9,6 +9,7 @@ use harness::table::Table;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use super::caveat::Caveat;
 use super::client::{CLOSED, PROTOCOL_ERROR};
 use super::drive::Outcome;
 use super::host_gaps::HostReport;
@@ -70,7 +71,7 @@ impl Latency {
 }
 
 /// The results of a run, as stored in JSON.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LoadReport {
     /// Requests with a reply.
     pub requests: u64,
@@ -110,6 +111,12 @@ pub struct LoadReport {
     pub out_of_memory: u64,
     /// Error replies and connection errors, counted by message.
     pub errors: BTreeMap<String, u64>,
+    /// The load generator did not count error replies or lost requests, so the counts above are lower bounds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_faults_unknown: bool,
+    /// Caveats that do not follow from the other fields.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stated_caveats: Vec<Caveat>,
     /// CPU of the server per request, if its process was given.
     pub server_cpu_us_per_request: Option<f64>,
     /// CPU of the server as a share of one core.
@@ -208,6 +215,8 @@ impl LoadReport {
             broken: Some(tally.broken),
             out_of_memory: tally.out_of_memory,
             errors: tally.errors.clone(),
+            are_faults_unknown: false,
+            stated_caveats: Vec::new(),
             server_cpu_us_per_request: outcome.server_cpu_ns.map(per_request),
             server_cpu_share: outcome.server_cpu_ns.map(cpu_share),
             client_cpu_us_per_request: per_request(outcome.client_cpu_ns),

@@ -9,6 +9,7 @@ use super::page::{Note, Section};
 use super::sections::{difference, percentiles, titled};
 use super::unit::Unit;
 use crate::compare::report::{CellReport, CompareReport};
+use crate::load::caveat::is_valid;
 
 /// All sections of one comparison, with `name` before each heading.
 pub fn of_compare(name: &str, report: &CompareReport) -> Vec<Section> {
@@ -115,7 +116,9 @@ pub fn of_two((before, old): (&str, &CompareReport), (after, new): (&str, &Compa
             let [was, is] = [other, cell].map(CellReport::cpu_us);
             let stats = [was, is].map(|us| Cell::figure(us, Unit::Us));
             let [was_cell, is_cell] = stats;
-            grid.rows.push(vec![cell.server.as_str().into(), was_cell, is_cell, difference(was, is, false)]);
+            let are_valid = is_valid(&other.caveats()) && is_valid(&cell.caveats());
+            let change = difference(was, is, are_valid.then_some(false));
+            grid.rows.push(vec![cell.server.as_str().into(), was_cell, is_cell, change]);
             curves.push((format!("{}, {after}", cell.server), cell.latency.curve.as_slice()));
             curves.push((format!("{}, {before}", other.server), other.latency.curve.as_slice()));
         }

@@ -44,12 +44,13 @@ pub fn headline(source: &Source) -> Headline {
 }
 
 fn per_second(rate: f64, what: &str) -> (String, String) {
-    (Unit::Count.write(rate.round()), format!("requests per second{what}"))
+    // memtier_benchmark has no rate for a run that is too short to time.
+    (if rate > 0.0 { Unit::Count.write(rate.round()) } else { "unknown".into() }, format!("requests per second{what}"))
 }
 
 fn of_load(report: &LoadReport) -> Findings {
     if report.requests == 0 {
-        return (vec![("0".into(), "requests were answered".into())], Vec::new());
+        return (vec![("0".into(), "requests were answered".into())], report.caveats());
     }
     let p99 = (Unit::Us.write(report.latency.p99_us), "p99 latency".to_owned());
     let stats = match report.lag_p999_us {

@@ -7,9 +7,13 @@ use serde_json::Value;
 
 use super::hdr::encoding::{Decoder, INFLATED_BYTES_MAX};
 use super::samples::{Samples, at_or_above};
+use crate::load::caveat::Caveat;
 use crate::load::report::{Latency, LoadReport};
 
 const US_PER_MS: f64 = 1000.0;
+/// The largest rounding error of a rate in the file.
+const ROUNDING: f64 = 0.005;
+const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// The key prefix of results that average several runs; the number of runs follows.
 const MEAN_RESULTS: &str = "AGGREGATED AVERAGE RESULTS";
@@ -20,10 +24,18 @@ pub fn stats(value: &Value) -> Option<&Value> {
     value.get("ALL STATS").or_else(mean)
 }
 
-/// Repairs the output of versions before 2.1.2, which write missing values as `-nan`. That is not valid JSON.
+/// Replaces the `inf` and `nan` that a division by zero leaves in the file, which are not valid JSON.
 pub fn repaired(text: &str) -> Option<String> {
     let is_ours = ["\"ALL STATS\"", MEAN_RESULTS].iter().any(|name| text.contains(name));
-    is_ours.then(|| text.replace(": -nan", ": null").replace(": nan", ": null"))
+    let replace = |text: String, word: &&str| text.replace(&format!("\": {word}"), "\": null");
+    is_ours.then(|| ["nan", "-nan", "inf", "-inf"].iter().fold(text.to_owned(), replace))
+}
+
+/// Marks the faults of an imported run as unknown. Older versions of `report` saved such runs without the mark.
+pub fn marked(mut report: LoadReport) -> LoadReport {
+    report.are_faults_unknown |=
+        report.about.as_ref().is_some_and(|about| about.title.contains(", memtier_benchmark\n"));
+    report
 }
 
 /// The latency histogram of `totals`, in microseconds; `None` if it is missing or empty.
@@ -96,16 +108,58 @@ pub fn read(file: &Value, stats: &Value) -> Result<LoadReport, String> {
         None => Latency { count, mean_us, stdev_us: 0.0, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us, curve },
     };
     let (requests, rate) = (latency.count, number("Ops/sec")?);
-    let seconds = requests as f64 / rate.max(1.0);
-    let hits = (number("Hits/sec")? * seconds) as u64;
-    let misses = (number("Misses/sec")? * seconds) as u64;
-    let broken = number("Connection Errors").unwrap_or(0.0) as u64;
-    let errors = if broken > 0 { serde_json::json!({ "connection error": broken }) } else { serde_json::json!({}) };
-    let report = serde_json::json!({
-        "requests": requests, "seconds": seconds, "rate": rate, "hits": hits, "misses": misses, "stored": 0, "wrong": 0,
-        "lost": 0, "broken": broken, "out_of_memory": 0, "errors": errors, "latency": latency, "about": about(file),
-    });
-    serde_json::from_value(report).map_err(|error| error.to_string())
+    let timed_s = stats["Runtime"]["Total duration"].as_f64().unwrap_or(0.0) / 1000.0;
+    let seconds = if rate > 0.0 { requests as f64 / rate } else { timed_s };
+    let has_errors = has_error_replies(&file["configuration"], stats);
+    // An error reply to a GET counts as a miss.
+    let count = |name: &str| number(name).map(|rate| if has_errors { 0 } else { (rate * seconds) as u64 });
+    let broken = totals["Connection Errors"].as_u64();
+    Ok(LoadReport {
+        requests,
+        seconds,
+        rate: if rate == 0.0 && seconds > 0.0 { requests as f64 / seconds } else { rate },
+        keys_per_get: 1,
+        hits: count("Hits/sec")?,
+        misses: count("Misses/sec")?,
+        broken,
+        errors: broken.filter(|count| *count > 0).map(|count| ("connection error".into(), count)).into_iter().collect(),
+        are_faults_unknown: true,
+        stated_caveats: has_errors.then_some(Caveat::UncountedErrors).into_iter().collect(),
+        latency,
+        about: about(file),
+        ..LoadReport::default()
+    })
+}
+
+/// Infers error replies, which the file does not count, from the bytes received. False proves nothing.
+fn has_error_replies(configuration: &Value, stats: &Value) -> bool {
+    // The least and the most that the mean size of a reply can be, given the rounding of the rates.
+    let reply_bytes = |row: &Value| {
+        let (rate, received) = (row["Ops/sec"].as_f64().filter(|rate| *rate > 0.0)?, row["KB/sec RX"].as_f64()?);
+        Some([-ROUNDING, ROUNDING].map(|error| (received + error) * 1024.0 / (rate - error)))
+    };
+    let exceeds = |name: &str, bytes: f64| reply_bytes(&stats[name]).is_some_and(|[least, _]| least > bytes * 1.001);
+    let is_set = |value: &Value| value.as_f64().is_some_and(|number| number > 0.0);
+    if stats.get("Waits").is_none() {
+        // Custom commands can have any reply. GET of a 27-byte value happens to have one of this size.
+        let rows = stats.as_object().into_iter().flatten().filter(|(name, _)| *name != "Totals");
+        let sizes: Vec<[f64; 2]> = rows.filter_map(|(_, row)| reply_bytes(row)).collect();
+        let is_noauth = |[least, most]: &[f64; 2]| (least - 0.01..most + 0.01).contains(&(NOAUTH.len() as f64));
+        return !sizes.is_empty() && sizes.iter().all(is_noauth) && configuration["data_size"] != 27;
+    }
+    // Redirections, SETRANGE and reads of several keys have replies of other sizes.
+    let totals = &stats["Totals"];
+    if [&totals["MOVED/sec"], &totals["ASK/sec"], &configuration["data_offset"]].into_iter().any(is_set) {
+        return false;
+    }
+    let (stored, missed) = match configuration["protocol"].as_str() {
+        // An empty value counts as a miss too.
+        Some("redis" | "resp2" | "resp3") => ("+OK\r\n", "$0\r\n\r\n"),
+        Some("memcache_text") => ("STORED\r\n", "END\r\n"),
+        _ => return false,
+    };
+    let are_all_misses = !is_set(&totals["Hits/sec"]) && !is_set(&configuration["multi_key_get"]);
+    exceeds("Sets", stored.len() as f64) || are_all_misses && exceeds("Gets", missed.len() as f64)
 }
 
 #[cfg(test)]
@@ -166,6 +220,37 @@ mod tests {
     fn a_connection_that_broke_is_no_lost_request() {
         let report = report(&file("ALL STATS", "\"Connection Errors\": 3,")).unwrap();
         assert_eq!((report.faults(), report.broken), (0, Some(3)));
+    }
+
+    #[test]
+    fn infinite_values_are_unknown() {
+        let text = file("ALL STATS", "\"Latency\": -inf,").replace("1000.0", "inf").replace("900.0", "inf");
+        let untimed = report(&repaired(&text).unwrap()).unwrap();
+        assert_eq!((untimed.requests, untimed.rate, untimed.hits, untimed.latency.p99_us), (2000, 0.0, 0, 2000.0));
+        let text = text.replace("\"Totals\"", "\"Runtime\": { \"Total duration\": 500 }, \"Totals\"");
+        assert_eq!(report(&repaired(&text).unwrap()).unwrap().rate as u64, 4000);
+    }
+
+    #[test]
+    fn error_replies_are_inferred_from_their_size() {
+        // At 1,024 requests per second, KB/sec is the size of a reply.
+        for (rows, hits, has_errors) in [
+            (&[("Sets", 5.0), ("Gets", 5.0), ("Waits", 0.0)][..], "0.0", false),
+            (&[("Sets", 5.0), ("Gets", 34.0), ("Waits", 0.0)], "900.0", false),
+            (&[("Sets", 5.1), ("Gets", 70.0), ("Waits", 0.0)], "900.0", true),
+            (&[("Gets", 34.0), ("Waits", 0.0)], "0.0", true),
+            (&[("Hsets", 4.0), ("Hgets", 34.0)], "0.0", false),
+            (&[("Hsets", 34.0), ("Hgets", 34.0)], "0.0", true),
+        ] {
+            let mut value: Value = serde_json::from_str(&file("ALL STATS", "").replace("900.0", hits)).unwrap();
+            for (name, bytes) in rows {
+                value["ALL STATS"][name] = serde_json::json!({ "Ops/sec": 1024, "KB/sec RX": bytes });
+            }
+            let report = report(&value.to_string()).unwrap();
+            assert_eq!(report.caveats().contains(&Caveat::UncountedErrors), has_errors, "{rows:?}");
+            assert!(report.are_faults_unknown);
+            assert!(marked(LoadReport { are_faults_unknown: false, ..report }).are_faults_unknown);
+        }
     }
 
     #[test]

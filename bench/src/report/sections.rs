@@ -1,5 +1,7 @@
 //! Builds the report sections for loads, sweeps and replays, and compares results of the same kind.
 
+use std::iter::once;
+
 use harness::stats::grouped;
 
 use super::chart::{Axis, Chart, Line, Titled};
@@ -120,6 +122,10 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
     let caveats = caveat::merge_caveats(loads.iter().map(|(name, report)| ((*name).to_owned(), report.caveats())));
     section.notes.extend(caveats.into_iter().map(Note::from));
     section.notes.extend(loads.iter().flat_map(|(name, report)| notes(name, report)).map(Note::from));
+    if loads.iter().any(|(_, report)| report.are_faults_unknown) {
+        let text = "memtier_benchmark does not record error replies: look for \"error response\" in its output";
+        section.notes.push(text.to_owned().into());
+    }
     let timed = loads.iter().filter(|(_, report)| !report.timeline.columns.is_empty());
     let lines = timed.map(|(name, report)| throughput(name, &report.timeline));
     // A single point cannot form a line; this happens if all requests were due at once.
@@ -140,7 +146,7 @@ fn curve_grid(curves: &[(&str, &[(f64, f64)])]) -> Grid {
         Grid::new([("", ""), ("p50", "p50 µs"), ("p99", "p99 µs"), ("p99.9", "p99.9 µs"), ("max", "max µs")]);
     for (name, points) in curves {
         let cells = [0.5, 0.99, 0.999, 1.0].map(|quantile| Cell::known(at_or_above(points, quantile), Unit::Us));
-        grid.rows.push(std::iter::once(Cell::from(*name)).chain(cells).collect());
+        grid.rows.push(once(Cell::from(*name)).chain(cells).collect());
     }
     grid
 }
@@ -177,8 +183,8 @@ fn throughput(name: &str, timeline: &TimelineReport) -> Line {
 /// A metric of a run: its display and CSV names, its getter, its unit, and whether higher is better.
 type Figure = ((&'static str, &'static str), fn(&LoadReport) -> Option<f64>, Unit, bool);
 
-const STATS: [Figure; 12] = [
-    (("requests per second", "requests per second"), |report| Some(report.rate), Unit::Count, true),
+const STATS: [Figure; 11] = [
+    (("requests per second", "requests per second"), |it| (it.rate > 0.0).then_some(it.rate), Unit::Count, true),
     (("p50", "p50 µs"), |report| Some(report.latency.p50_us), Unit::Us, false),
     (("p99", "p99 µs"), |report| Some(report.latency.p99_us), Unit::Us, false),
     (("p99.9", "p99.9 µs"), |report| Some(report.latency.p999_us), Unit::Us, false),
@@ -189,7 +195,6 @@ const STATS: [Figure; 12] = [
     (("load's lag p99.9", "load's lag p99.9 µs"), |report| report.lag_p999_us, Unit::Us, false),
     (("server's CPU per request", "server's CPU µs/request"), |it| it.server_cpu_us_per_request, Unit::Us, false),
     (("reads that hit", "hits %"), hits_percent, Unit::Percent, true),
-    (("faults", "faults"), |report| Some(report.faults() as f64), Unit::Count, false),
 ];
 
 fn hits_percent(report: &LoadReport) -> Option<f64> {
@@ -204,32 +209,45 @@ fn load_grid(loads: &[(&str, &LoadReport)]) -> Grid {
     if loads.len() == 2 {
         grid.heads.push("difference".into());
     }
+    let are_valid = loads.iter().all(|(_, report)| caveat::is_valid(&report.caveats()));
     for ((name, plain), figure, unit, is_more_better) in STATS {
-        let values: Vec<Option<f64>> = loads.iter().map(|(_, report)| figure(report)).collect();
+        let values: Vec<Option<f64>> = loads.iter().map(|(_, it)| figure(it).filter(|_| it.requests > 0)).collect();
         if values.iter().all(Option::is_none) {
             continue;
         }
         let mut row = vec![super::grid::Value::Name(name, plain).into()];
         row.extend(values.iter().map(|value| Cell::known(*value, unit)));
         if let [Some(before), Some(after)] = values[..] {
-            row.push(difference(before, after, is_more_better));
+            row.push(difference(before, after, are_valid.then_some(is_more_better)));
         }
         row.resize(grid.heads.len(), Cell::default());
         grid.rows.push(row);
     }
+    let mut row: Vec<Cell> = once("faults".into()).chain(loads.iter().map(|(_, report)| faults(report))).collect();
+    row.resize(grid.heads.len(), Cell::default());
+    grid.rows.push(row);
     if loads.len() > COLUMNS_MAX { grid.transposed() } else { grid }
 }
 
-/// The relative change from `before` to `after`, highlighted if it exceeds the noise.
-pub fn difference(before: f64, after: f64, is_more_better: bool) -> Cell {
+fn faults(report: &LoadReport) -> Cell {
+    match report.faults() {
+        0 if report.are_faults_unknown => "unknown".into(),
+        count if report.are_faults_unknown => format!("at least {}", grouped(count)).into(),
+        count => Cell::figure(count as f64, Unit::Count),
+    }
+}
+
+/// The relative change from `before` to `after`, highlighted if it exceeds the noise. `is_more_better` is `None` if a
+/// run is invalid, and then nothing is highlighted.
+pub fn difference(before: f64, after: f64, is_more_better: Option<bool>) -> Cell {
     if before <= 0.0 || !before.is_finite() || !after.is_finite() {
         return Cell::default();
     }
     let share = after / before - 1.0;
-    let mark = match share.abs() < DIFFERENCE_MIN {
-        true => Mark::None,
-        false if (share > 0.0) == is_more_better => Mark::Better,
-        false => Mark::Worse,
+    let mark = match is_more_better.filter(|_| share.abs() >= DIFFERENCE_MIN) {
+        None => Mark::None,
+        Some(is_more_better) if (share > 0.0) == is_more_better => Mark::Better,
+        Some(_) => Mark::Worse,
     };
     let (sign, percent) = (if share < 0.0 { '-' } else { '+' }, (share.abs() * 100.0).round() as u64);
     Cell { mark, ..format!("{sign}{} %", grouped(percent)).into() }

@@ -208,7 +208,7 @@ fn parse_results(value: Value) -> Result<Results, String> {
     } else if has("herd") {
         ("origin", serde_json::from_value(value).map(|report| Results::Origin(Box::new(report))))
     } else if has("latency") {
-        ("load", serde_json::from_value(value).map(|report| Results::Load(Box::new(report))))
+        ("load", serde_json::from_value(value).map(|report| Results::Load(Box::new(memtier::marked(report)))))
     } else {
         return Err(foreign());
     };

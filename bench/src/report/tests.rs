@@ -15,6 +15,7 @@ use super::source::{Results, Source};
 use super::unit::Unit as PageUnit;
 use crate::compare::memory::MemoryReport;
 use crate::compare::report::{CellReport, CompareReport, Round};
+use crate::load::caveat::Caveat;
 use crate::load::counters::latency_histogram;
 use crate::load::report::{Latency, LoadReport};
 use crate::load::timeline::Timeline;
@@ -245,6 +246,34 @@ fn a_misleading_run_is_marked_above_all_tables() {
         assert!(page.text().contains(&format!("WARNING: {what}")), "{}", page.text());
     }
     assert!(!two_loads(|_| ()).html().contains("<p class=\"flaw\">"));
+}
+
+#[test]
+fn an_invalid_run_is_neither_better_nor_worse() {
+    let is_marked =
+        |page: Page| ["better", "worse"].iter().any(|mark| page.html().contains(&format!("<td class=\"{mark}")));
+    assert!(is_marked(two_loads(|report| report.are_faults_unknown = true)));
+    for change in [
+        (|report| report.requests = 0) as fn(&mut LoadReport),
+        |report| report.wrong = 1,
+        |report| report.errors = [("NOAUTH".to_owned(), 1)].into(),
+        |report| report.stated_caveats = vec![Caveat::UncountedErrors],
+        |report| (report.hits, report.misses) = (1, 9999),
+    ] {
+        let page = two_loads(change);
+        assert!(page.text().contains("WARNING") && !is_marked(page));
+    }
+    let mut failed = compare(4.0);
+    failed.cells.iter_mut().for_each(|cell| cell.faults = 1);
+    assert!(!is_marked(page(None, &[compare(5.0), failed].map(|it| source("a", Results::Compare(Box::new(it)))))));
+}
+
+#[test]
+fn unknown_faults_are_not_shown_as_zero() {
+    for (lost, expected) in [(0, "Load,faults,0,unknown,"), (2, "Load,faults,0,at least 2,")] {
+        let csv = two_loads(|report| (report.are_faults_unknown, report.lost) = (true, lost)).csv();
+        assert!(csv.contains(expected), "{csv}");
+    }
 }
 
 #[test]
