@@ -48,6 +48,13 @@ pub struct Latency {
 }
 
 impl Latency {
+    /// The mean of all requests of `parts`.
+    pub fn mean_us<'a>(parts: impl Iterator<Item = &'a Latency>) -> f64 {
+        let add = |(sum, count), part: &Latency| (sum + part.mean_us * part.count as f64, count + part.count as f64);
+        let (sum, count) = parts.fold((0.0, 0.0), add);
+        sum / f64::max(count, 1.0)
+    }
+
     /// Reads a histogram of nanoseconds.
     pub fn of(histogram: &Histogram<u64>) -> Latency {
         let at = |quantile: f64| histogram.value_at_quantile(quantile) as f64 / 1000.0;

@@ -1,18 +1,26 @@
-//! Imports memtier_benchmark's JSON as the results of a load: its totals, and its histogram or, in old versions, the
-//! printed percentiles.
+//! Imports memtier_benchmark's JSON as the results of a load: its totals, commands and seconds. Percentiles come from
+//! its histograms or, in old versions, from the printed ones.
+
+use std::collections::BTreeMap;
+use std::fmt;
 
 use harness::about::About;
 use harness::stats::grouped;
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+use super::details::{Command, Details, History, Interval};
 use super::hdr::encoding::{Decoder, INFLATED_BYTES_MAX};
-use super::samples::{Samples, at_or_above};
+use super::samples::{Points, Samples, at_or_above};
 use crate::load::caveat::Caveat;
 use crate::load::report::{Latency, LoadReport};
 
 const US_PER_MS: f64 = 1000.0;
 /// The largest rounding error of a rate in the file.
 const ROUNDING: f64 = 0.005;
+/// Fields of the totals. Each is null if it cannot be computed.
+const REQUIRED: [&str; 6] = ["Count", "Ops/sec", "Hits/sec", "Misses/sec", "Average Latency", "Max Latency"];
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// The key prefix of results that average several runs; the number of runs follows.
@@ -20,8 +28,7 @@ const MEAN_RESULTS: &str = "AGGREGATED AVERAGE RESULTS";
 
 /// Finds the results in a `--json-out-file`: of the only run, or the mean of several. `None` for any other file.
 pub fn stats(value: &Value) -> Option<&Value> {
-    let mean = || value.as_object()?.iter().find(|(name, _)| name.starts_with(MEAN_RESULTS)).map(|(_, stats)| stats);
-    value.get("ALL STATS").or_else(mean)
+    value.as_object()?.iter().find(|(name, _)| is_stats(name)).map(|(_, stats)| stats)
 }
 
 /// Replaces the `inf` and `nan` that a division by zero leaves in the file, which are not valid JSON.
@@ -40,16 +47,138 @@ pub fn marked(mut report: LoadReport) -> LoadReport {
 
 /// The latency histogram of `totals`, in microseconds; `None` if it is missing or empty.
 pub fn histogram_us(totals: &Value) -> Option<Samples> {
-    let packed = totals["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"].as_str()?;
-    Decoder { unit_us: 1.0, budget_bytes: INFLATED_BYTES_MAX }.decode(packed).ok().filter(|it| it.total() > 0)
+    Some(histogram(totals, &mut decoder())).filter(|samples| samples.total() > 0)
 }
 
-/// The sum of the commands' histograms. For several runs, some versions write no latencies into the totals.
-fn summed_histogram_us(stats: &Value) -> Option<Samples> {
-    let mut histograms = stats.as_object()?.values().filter_map(histogram_us);
-    let mut sum = histograms.next()?;
-    histograms.for_each(|histogram| sum.add(&histogram));
-    Some(sum)
+/// Converts `file`, which was parsed from `text`.
+///
+/// # Errors
+/// A required field is missing.
+pub fn read(file: &Value, text: &str) -> Result<(LoadReport, Details), String> {
+    let stats = stats(file).unwrap_or(&Value::Null);
+    let totals = &stats["Totals"];
+    let is_missing = |name: &&str| !matches!(totals.get(name), Some(Value::Null | Value::Number(_)));
+    if let Some(name) = REQUIRED.into_iter().find(is_missing) {
+        return Err(format!(
+            "memtier_benchmark's totals have no {name}; 1.4.0 and later write it: run it again with one of those"
+        ));
+    }
+    let mut decoder = decoder();
+    let (mut samples, commands) = (histogram(totals, &mut decoder), commands(text, &mut decoder));
+    if samples.total() == 0 {
+        // For several runs, some versions write no latencies into the totals.
+        commands.iter().for_each(|command| samples.add(&command.samples));
+    }
+    let mut latency = latency(totals, &samples);
+    if !commands.is_empty() {
+        // Some versions round the mean of the totals down to whole milliseconds.
+        latency.mean_us = Latency::mean_us(commands.iter().map(|command| &command.latency));
+    }
+    let details = Details { samples, commands, history: history(stats), ..Details::default() };
+    Ok((load(file, stats, latency), details))
+}
+
+fn is_stats(name: &str) -> bool {
+    name == "ALL STATS" || name.starts_with(MEAN_RESULTS)
+}
+
+fn decoder() -> Decoder {
+    Decoder { unit_us: 1.0, budget_bytes: INFLATED_BYTES_MAX }
+}
+
+/// Empty if the row has no usable histogram.
+fn histogram(row: &Value, decoder: &mut Decoder) -> Samples {
+    let packed = row["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"].as_str();
+    packed.and_then(|packed| decoder.decode(packed).ok()).unwrap_or_default()
+}
+
+/// The fields of an object that are percentiles, such as `p99.90`.
+fn printed_percentiles(fields: &Value) -> Points {
+    let point = |(name, ms): (&String, &Value)| {
+        let percentile = name.strip_prefix('p')?.parse().ok().filter(|it: &f64| (0.0..100.0).contains(it))?;
+        Some((percentile / 100.0, ms.as_f64()? * US_PER_MS))
+    };
+    let mut points: Points = fields.as_object().into_iter().flatten().filter_map(point).collect();
+    points.sort_by(|a, b| a.0.total_cmp(&b.0));
+    points
+}
+
+fn latency(row: &Value, samples: &Samples) -> Latency {
+    let (summary, printed) = (samples.latency(), printed_percentiles(&row["Percentile Latencies"]));
+    let us = |name: &str, otherwise| row[name].as_f64().filter(|ms| *ms > 0.0).map_or(otherwise, |ms| ms * US_PER_MS);
+    let (mean_us, max_us) = (us("Average Latency", summary.mean_us), us("Max Latency", summary.max_us));
+    let at = |quantile: f64| match samples.total() {
+        0 => at_or_above(&printed, quantile).unwrap_or(max_us),
+        // memtier_benchmark rounds to the nearest request, and not up.
+        total => samples.at_rank((quantile * total as f64).round() as u64),
+    };
+    let [p50_us, p90_us, p99_us, p999_us, p9999_us] = [0.5, 0.9, 0.99, 0.999, 0.9999].map(at);
+    let count = row["Count"].as_f64().map_or(summary.count, |count| count as u64);
+    // Without requests, the printed percentiles are the lowest bucket.
+    let curve = if summary.count == 0 && count > 0 { printed } else { summary.curve };
+    Latency { count, mean_us, stdev_us: summary.stdev_us, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us, curve }
+}
+
+/// Parses the text again, because several `--command` flags can have rows of one name, and a `Value` keeps only one.
+fn commands(text: &str, decoder: &mut Decoder) -> Vec<Command> {
+    let parts: BTreeMap<String, Part> = serde_json::from_str(text).unwrap_or_default();
+    let Some((_, Part::Object(Rows(rows)))) = parts.into_iter().find(|(name, _)| is_stats(name)) else {
+        return Vec::new();
+    };
+    let mut seen: BTreeMap<String, u32> = BTreeMap::new();
+    let command = |(name, row): (String, Value)| {
+        let samples = histogram(&row, decoder);
+        let mut rates = ["Ops/sec", "Hits/sec", "Misses/sec", "KB/sec"].map(|name| row[name].as_f64());
+        // Only its own GETs count hits and misses.
+        if rates[1..3] == [Some(0.0); 2] {
+            rates[1..3].fill(None);
+        }
+        let name = match *seen.entry(name.clone()).and_modify(|count| *count += 1).or_insert(1) {
+            1 => name,
+            number => format!("{name} ({number})"),
+        };
+        Command { name, rates, latency: latency(&row, &samples), samples }
+    };
+    let rows = rows.into_iter().filter(|(name, _)| name != "Totals");
+    rows.map(command).filter(|command| command.latency.count > 0).collect()
+}
+
+fn history(stats: &Value) -> History {
+    let interval = |(second, fields): (&String, &Value)| {
+        let mut percentiles = printed_percentiles(fields);
+        percentiles.extend(fields["Max Latency"].as_f64().map(|ms| (1.0, ms * US_PER_MS)));
+        Some(Interval { at_s: second.parse::<u32>().ok()?.into(), requests: fields["Count"].as_u64()?, percentiles })
+    };
+    let seconds = stats["Totals"]["Time-Serie"].as_object().into_iter().flatten();
+    let started_s = stats["Runtime"]["Start time"].as_f64().filter(|ms| *ms > 0.0).map(|ms| ms / 1000.0);
+    History { span_s: 1.0, ..History::new(started_s, seconds.filter_map(interval).collect()) }
+}
+
+fn load(file: &Value, stats: &Value, latency: Latency) -> LoadReport {
+    let totals = &stats["Totals"];
+    let number = |name: &str| totals[name].as_f64().unwrap_or(0.0);
+    let (requests, rate) = (latency.count, number("Ops/sec"));
+    let timed_s = stats["Runtime"]["Total duration"].as_f64().unwrap_or(0.0) / 1000.0;
+    let seconds = if rate > 0.0 { requests as f64 / rate } else { timed_s };
+    let has_errors = has_error_replies(&file["configuration"], stats);
+    // An error reply to a GET counts as a miss.
+    let count = |name: &str| if has_errors { 0 } else { (number(name) * seconds) as u64 };
+    let broken = totals["Connection Errors"].as_u64();
+    LoadReport {
+        requests,
+        seconds,
+        rate: if rate == 0.0 && seconds > 0.0 { requests as f64 / seconds } else { rate },
+        keys_per_get: 1,
+        hits: count("Hits/sec"),
+        misses: count("Misses/sec"),
+        broken,
+        errors: broken.filter(|count| *count > 0).map(|count| ("connection error".into(), count)).into_iter().collect(),
+        are_faults_unknown: true,
+        stated_caveats: has_errors.then_some(Caveat::UncountedErrors).into_iter().collect(),
+        latency,
+        about: about(file),
+        ..LoadReport::default()
+    }
 }
 
 /// Describes the run's configuration, as far as the file records it.
@@ -60,6 +189,7 @@ fn about(value: &Value) -> Option<About> {
         other => other.to_string(),
     };
     let connections = configuration["clients"].as_u64()? * configuration["threads"].as_u64()?;
+    let sizes = [text("data_size_list"), text("data_size_range").replace(':', "-"), text("data_size")];
     let title = format!(
         "{}:{} ({}), {} connections, pipeline {}, memtier_benchmark\n{} keys, SET:GET {}, values {}",
         text("server"),
@@ -69,66 +199,9 @@ fn about(value: &Value) -> Option<About> {
         text("pipeline"),
         grouped(configuration["key_maximum"].as_u64()?),
         text("ratio"),
-        text("data_size"),
+        sizes.into_iter().find(|sizes| !["", "null", "0-0"].contains(&sizes.as_str())).unwrap_or_default(),
     );
     Some(About { title, ..About::default() })
-}
-
-/// Converts `stats`, the results found in `file`, to a load report.
-///
-/// # Errors
-/// A required field is missing.
-pub fn read(file: &Value, stats: &Value) -> Result<LoadReport, String> {
-    let totals = &stats["Totals"];
-    let number = |name: &str| match &totals[name] {
-        // A run without a request has no latency.
-        Value::Null if totals.get(name).is_some() => Ok(0.0),
-        value => value.as_f64().ok_or_else(|| {
-            format!(
-                "memtier_benchmark's totals have no {name}; 1.4.0 and later write it: run it again with one of those"
-            )
-        }),
-    };
-    let mut curve: Vec<(f64, f64)> = Vec::new();
-    for (name, ms) in totals["Percentile Latencies"].as_object().into_iter().flatten() {
-        // The percentiles may be accompanied by a full histogram.
-        let quantile = name.strip_prefix('p').and_then(|digits| digits.parse::<f64>().ok());
-        if let (Some(quantile), Some(ms)) = (quantile, ms.as_f64()) {
-            curve.push((quantile / 100.0, ms * US_PER_MS));
-        }
-    }
-    curve.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let histogram = histogram_us(totals).or_else(|| summed_histogram_us(stats));
-    let (count, mean_us) = (number("Count")? as u64, number("Average Latency")? * US_PER_MS);
-    let max_us = number("Max Latency")? * US_PER_MS;
-    let at = |quantile: f64| at_or_above(&curve, quantile).unwrap_or(max_us);
-    let [p50_us, p90_us, p99_us, p999_us, p9999_us] = [0.5, 0.9, 0.99, 0.999, 0.9999].map(at);
-    let latency = match histogram {
-        Some(histogram) => Latency { count, ..histogram.latency() },
-        None => Latency { count, mean_us, stdev_us: 0.0, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us, curve },
-    };
-    let (requests, rate) = (latency.count, number("Ops/sec")?);
-    let timed_s = stats["Runtime"]["Total duration"].as_f64().unwrap_or(0.0) / 1000.0;
-    let seconds = if rate > 0.0 { requests as f64 / rate } else { timed_s };
-    let has_errors = has_error_replies(&file["configuration"], stats);
-    // An error reply to a GET counts as a miss.
-    let count = |name: &str| number(name).map(|rate| if has_errors { 0 } else { (rate * seconds) as u64 });
-    let broken = totals["Connection Errors"].as_u64();
-    Ok(LoadReport {
-        requests,
-        seconds,
-        rate: if rate == 0.0 && seconds > 0.0 { requests as f64 / seconds } else { rate },
-        keys_per_get: 1,
-        hits: count("Hits/sec")?,
-        misses: count("Misses/sec")?,
-        broken,
-        errors: broken.filter(|count| *count > 0).map(|count| ("connection error".into(), count)).into_iter().collect(),
-        are_faults_unknown: true,
-        stated_caveats: has_errors.then_some(Caveat::UncountedErrors).into_iter().collect(),
-        latency,
-        about: about(file),
-        ..LoadReport::default()
-    })
 }
 
 /// Infers error replies, which the file does not count, from the bytes received. False proves nothing.
@@ -162,6 +235,39 @@ fn has_error_replies(configuration: &Value, stats: &Value) -> bool {
     exceeds("Sets", stored.len() as f64) || are_all_misses && exceeds("Gets", missed.len() as f64)
 }
 
+/// A top-level field of the file.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Part {
+    Object(Rows),
+    Other(IgnoredAny),
+}
+
+/// The fields of an object in their order, even if names repeat.
+#[derive(Default)]
+struct Rows(Vec<(String, Value)>);
+
+impl<'de> Deserialize<'de> for Rows {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Rows, D::Error> {
+        deserializer.deserialize_map(Rows::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Rows {
+    type Value = Rows;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Rows, A::Error> {
+        while let Some(row) = map.next_entry()? {
+            self.0.push(row);
+        }
+        Ok(self)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::hdr;
@@ -180,8 +286,7 @@ mod tests {
     }
 
     fn report(text: &str) -> Result<LoadReport, String> {
-        let value: Value = serde_json::from_str(text).unwrap();
-        read(&value, stats(&value).unwrap())
+        read(&serde_json::from_str(text).unwrap(), text).map(|(report, _)| report)
     }
 
     #[test]

@@ -6,9 +6,11 @@
 //!                     '---> .json, .hgrm of a load
 //! ```
 
+mod breakdown;
 mod chart;
 mod clusters;
 mod compares;
+mod details;
 mod grid;
 pub mod hdr;
 mod headline;
@@ -56,13 +58,13 @@ pub struct Options {
 /// The page for a single `cluster` run.
 pub fn of_cluster(report: &ClusterReport) -> Page {
     let results = Results::Cluster(Box::new(report.clone()));
-    sections::page(Some("What faults cost this cluster"), &[Source { name: "all faults".into(), results }])
+    sections::page(Some("What faults cost this cluster"), &[Source::new("all faults", results)])
 }
 
 /// The page for a single `origin` run.
 pub fn of_origin(report: &OriginReport) -> Page {
     let results = Results::Origin(Box::new(report.clone()));
-    sections::page(Some("Pinion in front of PostgreSQL"), &[Source { name: "read-through".into(), results }])
+    sections::page(Some("Pinion in front of PostgreSQL"), &[Source::new("read-through", results)])
 }
 
 /// Writes the report.

@@ -4,6 +4,7 @@ use std::iter::once;
 
 use harness::stats::grouped;
 
+use super::breakdown;
 use super::chart::{Axis, Chart, Line, Titled};
 use super::clusters;
 use super::compares;
@@ -25,6 +26,8 @@ use crate::sweep::{Step, SweepReport};
 const DIFFERENCE_MIN: f64 = 0.05;
 /// Up to this many runs are shown as columns; more become rows.
 const COLUMNS_MAX: usize = 3;
+/// The most charts of imported latency over time. A log may have hundreds of tags.
+const HISTORIES_MAX: usize = 32;
 
 /// The page of all sources.
 pub fn page(title: Option<&str>, sources: &[Source]) -> Page {
@@ -36,12 +39,9 @@ pub fn page(title: Option<&str>, sources: &[Source]) -> Page {
     let mut compares: Vec<(&str, &CompareReport)> = Vec::new();
     let mut sweeps: Vec<(&str, &SweepReport)> = Vec::new();
     let mut replays = Vec::new();
-    for Source { name, results } in sources {
+    for Source { name, results, .. } in sources {
         match results {
-            Results::Load(report) => {
-                loads.push((name, report));
-                curves.push((name, &report.latency.curve));
-            }
+            Results::Load(report) => loads.push((name, report)),
             Results::Curve(points) => curves.push((name, points)),
             Results::Compare(report) => compares.push((name, report)),
             Results::Sweep(report) => sweeps.push((name, report)),
@@ -63,7 +63,8 @@ pub fn page(title: Option<&str>, sources: &[Source]) -> Page {
     page.sections.extend(of_sweeps(&sweeps));
     page.sections.extend(sweeps.iter().map(|(name, report)| of_sweep(name, report)));
     page.sections.extend(replays);
-    page.sections.extend(of_loads(&loads, &curves));
+    page.sections.extend(of_loads(&loads, &curves, sources));
+    page.sections.extend(sources.iter().filter_map(breakdown::of_commands));
     if let [before, after] = compares[..] {
         page.sections.extend(compares::of_two(before, after));
     }
@@ -99,16 +100,18 @@ pub fn percentiles<'a>(curves: impl IntoIterator<Item = (&'a str, &'a [(f64, f64
     titled("Latency by percentile", Chart::Lines { x, y, lines, is_ordered })
 }
 
-fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> Option<Section> {
-    if curves.is_empty() {
-        return None;
-    }
-    let mut section = Section { heading: "Load".into(), ..Section::default() };
-    section.charts.push(percentiles(curves.iter().copied(), false));
-    if loads.is_empty() {
-        section.grid = Some(curve_grid(curves));
-        return Some(section);
-    }
+/// Loads and histograms share their charts, but not their table.
+fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])], sources: &[Source]) -> Vec<Section> {
+    let section = |heading: &str, grid| Section { heading: heading.into(), grid: Some(grid), ..Section::default() };
+    let mut sections = match (loads, curves) {
+        ([], []) => return Vec::new(),
+        ([], _) => vec![section("Load", curve_grid(curves))],
+        (_, []) => vec![section("Load", load_grid(loads))],
+        _ => vec![section("Load", load_grid(loads)), section("Histograms", curve_grid(curves))],
+    };
+    let section = &mut sections[0];
+    let of_loads = loads.iter().map(|(name, report)| (*name, report.latency.curve.as_slice()));
+    section.charts.push(percentiles(of_loads.chain(curves.iter().copied()), false));
     for (name, report, host) in loads.iter().filter_map(|(name, report)| Some((name, report, report.host.as_ref()?))) {
         let curves = [
             ("raw: as clients see it", &report.latency),
@@ -118,7 +121,6 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
         let chart = percentiles(curves.map(|(name, latency)| (name, &latency.curve[..])), false).chart;
         section.charts.push(titled(format!("Host and server, {name}"), chart));
     }
-    section.grid = Some(load_grid(loads));
     let caveats = caveat::merge_caveats(loads.iter().map(|(name, report)| ((*name).to_owned(), report.caveats())));
     section.notes.extend(caveats.into_iter().map(Note::from));
     section.notes.extend(loads.iter().flat_map(|(name, report)| notes(name, report)).map(Note::from));
@@ -126,8 +128,16 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
         let text = "memtier_benchmark does not record error replies: look for \"error response\" in its output";
         section.notes.push(text.to_owned().into());
     }
-    let timed = loads.iter().filter(|(_, report)| !report.timeline.columns.is_empty());
-    let lines = timed.map(|(name, report)| throughput(name, &report.timeline));
+    for Source { name, details, .. } in sources {
+        section.notes.extend(details.notes.iter().map(|note| format!("{name}: {note}").into()));
+    }
+    let lines = sources.iter().filter_map(|source| match &source.results {
+        Results::Load(report) if report.timeline.columns.is_empty() => Some(breakdown::throughput(source)),
+        Results::Load(report) => Some(throughput(&source.name, &report.timeline)),
+        // A log's counts may include the samples that correct for coordinated omission.
+        Results::Curve(_) => None,
+        Results::Compare(_) | Results::Sweep(_) | Results::Replay(_) | Results::Cluster(_) | Results::Origin(_) => None,
+    });
     // A single point cannot form a line; this happens if all requests were due at once.
     let lines = lines.filter(|line| line.points.len() > 1).collect();
     let x = Axis::new("time", Unit::Seconds, false);
@@ -137,7 +147,14 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
         let TimelineReport { span_ms, bands_us, columns } = report.timeline.clone();
         section.charts.push(titled(format!("Latency over time, {name}"), Chart::Heat { span_ms, bands_us, columns }));
     }
-    Some(section)
+    let mut timed = sources.iter().filter(|source| source.details.history.intervals.len() > 1);
+    section.charts.extend(timed.by_ref().take(HISTORIES_MAX).map(breakdown::latency_over_time));
+    if timed.next().is_some() {
+        section
+            .notes
+            .push(format!("only the first {HISTORIES_MAX} histories have a chart of latency over time").into());
+    }
+    sections
 }
 
 /// A row of percentiles for each histogram.

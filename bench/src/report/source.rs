@@ -10,6 +10,7 @@ use serde_json::Value;
 use serde_json::error::Category;
 use system_tests::cluster::outcome::ClusterReport;
 
+use super::details::Details;
 use super::hdr::{self, Curve, Latencies, TimeUnit};
 use super::memtier;
 use crate::compare::report::CompareReport;
@@ -35,6 +36,9 @@ pub struct Source {
     pub name: String,
     /// What was measured.
     pub results: Results,
+    /// What the file of another program adds.
+    #[serde(skip_serializing_if = "Details::is_empty")]
+    pub details: Details,
 }
 
 /// The contents of a file.
@@ -58,6 +62,11 @@ pub enum Results {
 }
 
 impl Source {
+    /// Results without details.
+    pub fn new(name: &str, results: Results) -> Source {
+        Source { name: name.into(), results, details: Details::default() }
+    }
+
     /// Reads `[NAME=]FILE`; the name defaults to the file's. A report's own JSON and a tagged log contain several
     /// sources. `hdr_unit` overrides the unit of HdrHistogram values.
     ///
@@ -80,7 +89,8 @@ impl Source {
                 print::stderr(format_args!("{path} states no unit: assuming {unit}; override with --hdr-unit"));
             }
             let named = |tag: String| if tag.is_empty() { name.clone() } else { format!("{name}, {tag}") };
-            let source = |Curve { tag, points }| Source { name: named(tag), results: Results::Curve(points) };
+            let source =
+                |Curve { tag, points, details }| Source { name: named(tag), results: Results::Curve(points), details };
             return Ok(curves.into_iter().map(source).collect());
         }
         let mut sources = parse(&text).map_err(wrong)?;
@@ -164,15 +174,19 @@ fn parse(text: &str) -> Result<Vec<Source>, String> {
     if !text.trim_start().starts_with(['{', '[']) {
         return Err(format!("is neither JSON nor an HdrHistogram file; {EXPECTED}"));
     }
-    let value: Value = serde_json::from_str(text)
-        .or_else(|error| memtier::repaired(text).and_then(|text| serde_json::from_str(&text).ok()).ok_or(error))
-        .map_err(|error| match error.classify() {
-            Category::Eof => format!("is truncated at line {}: run or copy it again", error.line()),
-            Category::Syntax | Category::Data | Category::Io => format!("is not JSON: {error}; {EXPECTED}"),
-        })?;
+    let repaired = memtier::repaired(text);
+    let text = repaired.as_deref().unwrap_or(text);
+    let value: Value = serde_json::from_str(text).map_err(|error| match error.classify() {
+        Category::Eof => format!("is truncated at line {}: run or copy it again", error.line()),
+        Category::Syntax | Category::Data | Category::Io => format!("is not JSON: {error}; {EXPECTED}"),
+    })?;
     match value {
         Value::Array(sources) if !sources.is_empty() => sources.into_iter().map(parse_source).collect(),
-        value => Ok(vec![Source { name: String::new(), results: parse_results(value)? }]),
+        value if memtier::stats(&value).is_some() => {
+            let (report, details) = memtier::read(&value, text)?;
+            Ok(vec![Source { name: String::new(), results: Results::Load(Box::new(report)), details }])
+        }
+        value => Ok(vec![Source::new("", parse_results(value)?)]),
     }
 }
 
@@ -184,7 +198,8 @@ fn parse_source(mut value: Value) -> Result<Source, String> {
         Value::Array(_) => Results::Curve(serde_json::from_value(results).map_err(|_| foreign())?),
         results => parse_results(results)?,
     };
-    Ok(Source { name, results })
+    let details = value.get_mut("details").map(|details| serde_json::from_value(details.take()).map_err(|_| foreign()));
+    Ok(Source { name, results, details: details.transpose()?.unwrap_or_default() })
 }
 
 fn foreign() -> String {
@@ -194,9 +209,6 @@ fn foreign() -> String {
 /// Detects the kind by a field unique to it, so that a malformed file gets the error of its own kind.
 fn parse_results(value: Value) -> Result<Results, String> {
     let has = |field: &str| value.get(field).is_some();
-    if let Some(stats) = memtier::stats(&value) {
-        return memtier::read(&value, stats).map(|report| Results::Load(Box::new(report)));
-    }
     let (kind, results) = if has("cells") {
         ("compare", serde_json::from_value(value).map(|report| Results::Compare(Box::new(report))))
     } else if has("steps") {
@@ -250,7 +262,7 @@ mod tests {
 
     #[test]
     fn duplicate_source_names_are_numbered() {
-        let source = |name: &&str| Source { name: (*name).into(), results: Results::Curve(Vec::new()) };
+        let source = |name: &&str| Source::new(name, Results::Curve(Vec::new()));
         let mut sources: Vec<Source> = ["a", "a", "b", "a", "a (2)"].iter().map(source).collect();
         disambiguate(&mut sources);
         let names: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();

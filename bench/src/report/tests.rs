@@ -2,6 +2,7 @@
 //!
 //! The script runs in Node.js, without a DOM: the chart library renders to an SVG string.
 
+use std::ops::RangeInclusive;
 use std::process::Command;
 
 use harness::about::About;
@@ -9,6 +10,7 @@ use system_tests::cluster::outcome::{ClusterReport, Fault};
 use system_tests::cluster::write_stats::WriteTimeline;
 
 use super::chart::{Axis, Chart, Line};
+use super::hdr::tests::packed;
 use super::page::{Page, escape};
 use super::sections::page;
 use super::source::{Results, Source};
@@ -66,7 +68,33 @@ fn cluster() -> ClusterReport {
 }
 
 fn source(name: &str, results: Results) -> Source {
-    Source { name: name.into(), results }
+    Source::new(name, results)
+}
+
+/// Reads `text` as the file `name`.
+pub fn read(name: &str, text: &str) -> Vec<Source> {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join(name);
+    std::fs::write(&path, text).unwrap();
+    Source::read(path.to_str().unwrap(), None).unwrap()
+}
+
+/// A file of memtier_benchmark with two commands of one name, whose latencies are `us`. Its second second is missing.
+pub fn memtier(started_s: u64, us: RangeInclusive<u64>) -> String {
+    let second = format!(r#"{{ "Count": 50, "Max Latency": {}e-3, "p50.00": 0.01 }}"#, us.end());
+    let row = |copies: usize| {
+        let (count, histogram) = (us.clone().count() * copies, packed(vec![us.clone(); copies].into_iter().flatten()));
+        format!(
+            r#"{{ "Count": {count}, "Ops/sec": {}, "Hits/sec": 0, "Misses/sec": 0, "KB/sec": inf, "Max Latency": 0,
+            "Average Latency": 0.05, "Time-Serie": {{ "0": {second}, "2": {second}, "10": {second} }},
+            "Percentile Latencies": {{ "Histogram log format": {{ "Compressed Histogram": "{histogram}" }} }} }}"#,
+            count / 10
+        )
+    };
+    let (one, both, ms) = (row(1), row(2), started_s * 1000);
+    format!(
+        r#"{{"ALL STATS": {{ "Runtime": {{ "Start time": {ms} }}, "<b>s": {one}, "<b>s": {one}, "Totals": {both} }}}}"#
+    )
 }
 
 /// One of each kind.
@@ -92,6 +120,7 @@ fn everything() -> Page {
         source("traces", Results::Replay(Box::new(replay))),
         source("servers", Results::Compare(Box::new(compare(5.0)))),
         source("failovers", Results::Cluster(Box::new(cluster()))),
+        read("memtier.json", &memtier(1, 1..=100)).remove(0),
     ];
     page(None, &sources)
 }
@@ -210,7 +239,7 @@ fn the_page_is_one_file_with_a_place_for_every_chart() {
     assert_eq!(html.matches("class=\"chart\"").count(), page.charts().count());
     assert!(html.contains(&format!("id=\"chart-{}\"", page.charts().count() - 1)));
     let own = html.replace(include_str!("assets/echarts.js"), "");
-    for foreign in [" src=", " href=", "@import", "url(", "a </script> b"] {
+    for foreign in [" src=", " href=", "@import", "url(", "a </script> b", "<b>s"] {
         assert!(!own.contains(foreign), "{foreign}");
     }
     for heading in
@@ -370,6 +399,30 @@ fn a_histogram_alone_has_a_table_of_percentiles() {
     let curve = Results::Curve(vec![(0.5, 10.0), (0.995, 20.0), (0.9995, 30.0), (1.0, 40.0)]);
     let csv = super::sections::page(None, &[source("a", curve)]).csv();
     assert_eq!(csv, "section,,p50 µs,p99 µs,p99.9 µs,max µs\nLoad,a,10,20,30,40\n");
+}
+
+#[test]
+fn a_histogram_beside_a_load_keeps_its_table() {
+    let sources = [source("a", Results::Load(Box::new(load(50)))), source("b", Results::Curve(vec![(1.0, 40.0)]))];
+    assert!(page(None, &sources).csv().ends_with("Histograms,b,40,40,40,40\n"));
+}
+
+#[test]
+fn memtier_has_a_row_per_command_and_charts_over_time() {
+    let original = read("m.json", &memtier(1, 1..=100));
+    let saved = read("all.json", &serde_json::to_string(&original).unwrap());
+    for page in [page(None, &original), page(None, &saved)] {
+        let rows =
+            "m: commands,<b>s,100,10,-,-,-,50,50,99,100,100\nm: commands,<b>s (2),100,10,-,-,-,50,50,99,100,100\n";
+        assert!(page.csv().ends_with(rows), "{}", page.csv());
+        let lines = |title: &str| match &page.charts().find(|titled| titled.title == title).unwrap().chart {
+            Chart::Lines { lines, .. } => lines.clone(),
+            other => panic!("{other:?}"),
+        };
+        let [median, max] = &lines("Latency over time, m")[..] else { panic!("two lines") };
+        assert_eq!((&median.name[..], &max.name[..], max.points[2]), ("p50", "max", (10.0, 100.0)));
+        assert_eq!(lines("Throughput")[0].points[..4], [(0.0, 50.0), (1.0, 0.0), (1.0, 0.0), (2.0, 50.0)]);
+    }
 }
 
 #[test]

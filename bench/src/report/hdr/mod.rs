@@ -9,6 +9,7 @@ pub mod encoding;
 mod log;
 mod table;
 
+use super::details::Details;
 use super::samples::Points;
 
 /// The most tags or tables in a file.
@@ -51,7 +52,7 @@ impl TimeUnit {
 }
 
 /// The contents of a file.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub struct Latencies {
     /// One curve per table, or per tag of a log.
     pub curves: Vec<Curve>,
@@ -62,12 +63,14 @@ pub struct Latencies {
 }
 
 /// One latency distribution.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default)]
 pub struct Curve {
     /// What distinguishes it from the others of its file; usually empty.
     pub tag: String,
     /// Its percentiles.
     pub points: Points,
+    /// The number of requests, and for a log its histogram and history.
+    pub details: Details,
 }
 
 /// Parses either format; `None` if the text is neither.
@@ -137,7 +140,7 @@ pub mod tests {
     fn check(text: &str, told: Option<TimeUnit>, p50_us: f64, assumed: Option<TimeUnit>) {
         let read = read(text, told).unwrap().unwrap();
         assert_eq!(read.assumed, assumed, "{text}");
-        let [Curve { tag, points }] = &read.curves[..] else { panic!("{:?}", read.curves) };
+        let [Curve { tag, points, .. }] = &read.curves[..] else { panic!("{:?}", read.curves) };
         let (_, us) = points.iter().find(|(quantile, _)| *quantile >= 0.5).unwrap();
         assert!(tag.is_empty() && (us - p50_us).abs() <= p50_us / 1000.0, "{us}, not {p50_us}: {text}");
     }
@@ -210,6 +213,23 @@ pub mod tests {
     }
 
     #[test]
+    fn intervals_are_placed_by_the_times_in_the_header() {
+        for (header, first_s, started_s) in [
+            ("", 7.0, None),
+            ("#[StartTime: 1600000000.000 (seconds since epoch)]", 7.0, Some(1_600_000_007.0)),
+            ("#[StartTime: 1600000000.000 (seconds since epoch)]", 1_599_999_990.0, Some(1_599_999_990.0)),
+            ("#[StartTime: 1600000000.000 (s)]\n#[BaseTime: 1500000000.000 (s)]", 7.0, Some(1_500_000_007.0)),
+        ] {
+            let line = |at_s: f64, value| format!("{:.3},5.000,0.000,{}\n", first_s + at_s, packed([value; 3]));
+            let text = format!("{header}\n{}{}", line(0.0, 10), line(5.0, 20));
+            let history = read(&text, Some(TimeUnit::Us)).unwrap().unwrap().curves.remove(0).details.history;
+            assert_eq!((history.started_s, history.span_s), (started_s, 5.0), "{header}");
+            let last = &history.intervals[1];
+            assert_eq!((last.at_s, last.requests, last.percentiles[0]), (5.0, 3, (0.5, 20.0)), "{header}");
+        }
+    }
+
+    #[test]
     fn too_many_tags_or_tables_are_refused() {
         let histogram = packed([1]);
         let log: String = (0..=CURVES_MAX).map(|tag| format!("Tag={tag},1.0,1.0,1.0,{histogram}\n")).collect();
@@ -251,7 +271,7 @@ pub mod tests {
     #[test]
     fn other_texts_are_neither() {
         for text in ["", "hello", "Value Percentile\n", "Value Percentile\n1 x\n", "{}"] {
-            assert_eq!(read(text, None), Ok(None), "{text}");
+            assert!(matches!(read(text, None), Ok(None)), "{text}");
         }
     }
 }

@@ -18,7 +18,10 @@ pub fn read(text: &str, unit_us: f64) -> Result<Vec<Curve>, String> {
             if line.starts_with(|first: char| first.is_ascii_digit() || first == '"') { row(line) } else { None };
         is_uncorrected |= line.contains("HdrHistogram - Uncorrected Latency");
         match (&mut table, fields.as_deref()) {
-            (Some(table), Some([value, quantile, ..])) => table.points.push((*quantile, value * unit_us)),
+            (Some(table), Some([value, quantile, rest @ ..])) => {
+                table.points.push((*quantile, value * unit_us));
+                table.details.requests = table.details.requests.max(rest.first().map_or(0, |count| *count as u64));
+            }
             // The first row of a table whose header was left out.
             (None, Some([value, 0.0, _, 1.0])) => table.insert(Curve::default()).points.push((0.0, value * unit_us)),
             (Some(Curve { points, .. }), _) if points.last().is_some_and(|last| last.0 < 1.0) && !is_end(line) => {
