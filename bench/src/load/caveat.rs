@@ -25,6 +25,8 @@ pub enum Caveat {
     Faults,
     /// memtier_benchmark's replies have the size of errors.
     UncountedErrors,
+    /// Merged load generators did not run at the same time.
+    NotConcurrent,
     /// Open loop: send lag makes up most of the median or p99 latency.
     LoadWasLate,
     /// Closed loop: the load threads were saturated, but the server was not.
@@ -36,10 +38,11 @@ pub enum Caveat {
 }
 
 impl Caveat {
-    const ALL: [Caveat; 7] = [
+    const ALL: [Caveat; 8] = [
         Caveat::NoReplies,
         Caveat::Faults,
         Caveat::UncountedErrors,
+        Caveat::NotConcurrent,
         Caveat::LoadWasLate,
         Caveat::LoadWasBusy,
         Caveat::ReadsMissed,
@@ -61,6 +64,7 @@ impl Caveat {
         match self {
             Caveat::NoReplies => "no request was answered",
             Caveat::Faults | Caveat::UncountedErrors => "requests failed",
+            Caveat::NotConcurrent => "the runs were not simultaneous",
             Caveat::LoadWasLate | Caveat::LoadWasBusy => "the load was the limit",
             Caveat::ReadsMissed => "nearly all reads missed",
             Caveat::TailWasLate => "the tail is the load's lag",
@@ -75,6 +79,10 @@ impl Caveat {
             Caveat::UncountedErrors => {
                 "requests failed: replies have the size of errors such as NOAUTH or OOM, which memtier_benchmark \
                  counts as successes; its output has the messages"
+            }
+            Caveat::NotConcurrent => {
+                "the runs were not simultaneous, so the sum of their rates is too high: start them together, with the \
+                 same duration and synchronized clocks"
             }
             Caveat::LoadWasLate => {
                 "the load was the limit, not the server: requests left so late that these latencies are mostly the \
@@ -119,7 +127,7 @@ impl LoadReport {
         match caveat {
             Caveat::NoReplies => self.requests == 0,
             Caveat::Faults => self.faults() > 0 || !self.errors.is_empty(),
-            Caveat::UncountedErrors => false,
+            Caveat::UncountedErrors | Caveat::NotConcurrent => false,
             Caveat::LoadWasLate => was_late,
             Caveat::TailWasLate => !was_late && is_late(self.lag_p999_us, latency.p999_us),
             Caveat::LoadWasBusy => {

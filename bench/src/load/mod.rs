@@ -78,7 +78,8 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         files::write(path, |out| out.write_all(text.as_bytes()))?;
     }
     if let Some(path) = &options.json {
-        files::write_json(path, &LoadReport { about: Some(About::new(headline)), ..LoadReport::of(&outcome) })?;
+        let (about, histogram_ns) = (Some(About::new(headline)), Some(report::encoded(&outcome.tally.all_ns())));
+        files::write_json(path, &LoadReport { about, histogram_ns, ..LoadReport::of(&outcome) })?;
     }
     judge(&outcome)?;
     told

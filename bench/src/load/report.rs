@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use harness::about::About;
 use harness::stats::{cpu_micros, grouped, micros};
 use harness::table::Table;
 use hdrhistogram::Histogram;
+use hdrhistogram::serialization::{Serializer as _, V2DeflateSerializer};
 use serde::{Deserialize, Serialize};
 
 use super::caveat::Caveat;
@@ -147,6 +150,9 @@ pub struct LoadReport {
     pub lag_p999_us: Option<f64>,
     /// The latency of all requests.
     pub latency: Latency,
+    /// The whole histogram as [`encoded`] writes it, so that the results of several loads can be merged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub histogram_ns: Option<String>,
     /// The host's gaps, and the latency without them.
     #[serde(default)]
     pub host: Option<HostReport>,
@@ -233,6 +239,7 @@ impl LoadReport {
             lag_p99_us: lag(0.99),
             lag_p999_us: lag(0.999),
             latency: Latency::of(&tally.all_ns()),
+            histogram_ns: None,
             host: tally.host.clone(),
             timeline: tally.timeline.report(),
             about: None,
@@ -341,6 +348,15 @@ fn latency_table(outcome: &Outcome) -> Table {
         table.row([name.to_owned()].into_iter().chain(figures.map(|us| micros((us * 1000.0) as u64))));
     }
     table
+}
+
+/// A histogram as in HdrHistogram's logs: V2, compressed, in Base64.
+pub fn encoded(histogram: &Histogram<u64>) -> String {
+    let mut bytes = Vec::new();
+    V2DeflateSerializer::new()
+        .serialize(histogram, &mut bytes)
+        .expect("counts fit in 63 bits, and a Vec takes any write");
+    STANDARD.encode(bytes)
 }
 
 /// The percentile distribution in microseconds, in the text form of HdrHistogram's tools.

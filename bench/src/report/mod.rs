@@ -2,8 +2,8 @@
 //! page.
 //!
 //! ```text
-//! JSON, .hgrm ---> source ---> headline, sections, compares ---> page of grids and charts ---> .html, .txt, .csv
-//!                     '---> .json, .hgrm of a load
+//! JSON, hdr ---> source ---> merge ---> headline, sections ---> page of grids and charts ---> .html, .txt, .csv
+//!                              '---> .json, .hgrm of a load
 //! ```
 
 mod breakdown;
@@ -15,6 +15,7 @@ mod grid;
 pub mod hdr;
 mod headline;
 pub mod memtier;
+mod merge;
 mod origins;
 mod page;
 mod samples;
@@ -47,6 +48,9 @@ pub struct Options {
     /// Output file: a page (.html), tables (.txt, .csv), data (.json), or the latencies of a load (.hgrm)
     #[arg(long, short, default_value = "report.html", value_name = "FILE")]
     out: PathBuf,
+    /// Add up load generators that ran at the same time: all files, or those with the same NAME
+    #[arg(long)]
+    merge: bool,
     /// Title of the report
     #[arg(long)]
     title: Option<String>,
@@ -70,11 +74,17 @@ pub fn of_origin(report: &OriginReport) -> Page {
 /// Writes the report.
 ///
 /// # Errors
-/// An input is unreadable or in an unknown format.
+/// An input is unreadable or in an unknown format, or inputs cannot be merged.
 pub fn run(options: &Options) -> io::Result<()> {
-    let read = |input: &String| Source::read(input, options.hdr_unit);
+    let read = |input: &String| match options.merge && !source::is_named(input) {
+        true => Source::read(&format!("merged={input}"), options.hdr_unit),
+        false => Source::read(input, options.hdr_unit),
+    };
     let sources = options.inputs.iter().map(read).collect::<io::Result<Vec<Vec<Source>>>>()?;
     let mut sources: Vec<Source> = sources.into_iter().flatten().collect();
+    if options.merge {
+        sources = merge::by_name(sources).map_err(io::Error::other)?;
+    }
     source::disambiguate(&mut sources);
     let extension = options.out.extension().unwrap_or_default().to_string_lossy().to_lowercase();
     let page = || sections::page(options.title.as_deref(), &sources);

@@ -21,6 +21,16 @@ pub struct Samples {
 }
 
 impl Samples {
+    /// Estimates `total` requests from percentiles that end at the maximum. A request between two points counts with
+    /// the slower one.
+    pub fn of_curve(points: &[(f64, f64)], total: u64) -> Samples {
+        let mut samples = Samples::default();
+        for (quantile, us) in points {
+            samples.record(*us, ((quantile * total as f64).round() as u64).saturating_sub(samples.total));
+        }
+        samples
+    }
+
     /// Counts `count` requests that took `us`.
     pub fn record(&mut self, us: f64, count: u64) {
         let count = count.min(u64::MAX - self.total);

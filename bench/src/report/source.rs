@@ -73,8 +73,7 @@ impl Source {
     /// # Errors
     /// One line: the file, what is wrong with it, and what was expected.
     pub fn read(input: &str, hdr_unit: Option<TimeUnit>) -> io::Result<Vec<Source>> {
-        // An equals sign does not always mean `NAME=FILE`: it may be part of the file's name.
-        let is_named = input.contains('=') && !Path::new(input).is_file();
+        let is_named = is_named(input);
         let (name, path) = split_name(input, is_named);
         let wrong = |what: String| io::Error::other(format!("{}: {what}", path.display()));
         let text = read_text(&path).map_err(|error| match error.kind() {
@@ -129,6 +128,11 @@ impl Source {
             | Results::Curve(_) => None,
         }
     }
+}
+
+/// Whether `input` is `NAME=FILE`. An equals sign may also be part of a file's name.
+pub fn is_named(input: &str) -> bool {
+    input.contains('=') && !Path::new(input).is_file()
 }
 
 /// Appends a number to duplicate names, so that tables are unambiguous.

@@ -25,7 +25,7 @@ use crate::replay::{ReplayReport, Row, Unit};
 use crate::sweep::{Step, SweepReport};
 
 /// A load whose requests take `us` and more.
-fn load(us: u64) -> LoadReport {
+pub fn load(us: u64) -> LoadReport {
     let (mut histogram, mut timeline) = (latency_histogram(), Timeline::default());
     for request in 0..10_000 {
         let latency = us * 1000 * (1 + request % 100 / 90 * 7);

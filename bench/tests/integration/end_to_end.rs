@@ -178,6 +178,22 @@ fn a_sweep_can_be_rendered_as_a_report() {
     assert!(String::from_utf8_lossy(&output.stderr).starts_with("pinion-bench: /no/such/file: "), "{output:?}");
 }
 
+#[test]
+#[ignore = "needs io_uring"]
+fn loads_are_merged_by_name() {
+    let (floor, directory) = (Floor::start(), tempfile::tempdir().unwrap());
+    let [json, out] = ["load.json", "all.json"].map(|name| directory.path().join(name).to_str().unwrap().to_owned());
+    assert!(load(&floor.port, &["--clients", "2", "--requests", "50", "--json", &json]).status.success());
+    let arguments = ["report", "--merge", &json, &format!("one={json}"), &json, "--out", &out];
+    assert!(Command::new(BENCH).args(arguments).output().unwrap().status.success());
+    let all: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(&out).unwrap()).unwrap();
+    let [merged, one] = [0, 1].map(|at| &all[at]["results"]);
+    assert_eq!([&merged["requests"], &one["requests"]], [200, 100]);
+    assert_eq!(all[0]["details"]["notes"][0], "the sum of 2 load generators");
+    let [merged, one] = [merged, one].map(|results| results["latency"]["p50_us"].as_f64().unwrap());
+    assert!((merged - one).abs() < 1e-6, "{merged}, {one}");
+}
+
 /// The results so far must be reported even if the server disconnects.
 #[test]
 fn a_disconnect_is_reported_with_the_results_so_far() {

@@ -118,22 +118,17 @@ fn numbers(line: &str) -> Option<Vec<f64>> {
 
 #[cfg(test)]
 pub mod tests {
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
     use hdrhistogram::Histogram;
-    use hdrhistogram::serialization::{Serializer as _, V2DeflateSerializer};
 
     use super::*;
     use crate::load::counters::latency_histogram;
-    use crate::load::report::{Latency, hgrm};
+    use crate::load::report::{Latency, encoded, hgrm};
 
     /// Encodes a histogram of these values as in a log.
     pub fn packed(values: impl IntoIterator<Item = u64>) -> String {
         let mut histogram = Histogram::<u64>::new_with_bounds(1, 6_000_000_000, 3).unwrap();
         values.into_iter().for_each(|value| histogram.record(value).unwrap());
-        let mut bytes = Vec::new();
-        V2DeflateSerializer::new().serialize(&histogram, &mut bytes).unwrap();
-        STANDARD.encode(bytes)
+        encoded(&histogram)
     }
 
     /// Checks the assumed unit and the p50 of the only curve.
