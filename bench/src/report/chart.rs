@@ -72,6 +72,8 @@ pub struct Axis {
     pub is_log: bool,
     /// The axis always starts at zero.
     pub from_zero: bool,
+    /// Values that the lines should not exceed.
+    pub limits: Vec<Line>,
 }
 
 /// A line of a chart.
@@ -106,7 +108,7 @@ pub struct Series {
 impl Axis {
     /// An axis that fits its data.
     pub fn new(name: &str, unit: Unit, is_log: bool) -> Axis {
-        Axis { name: name.to_owned(), unit, is_log, from_zero: false }
+        Axis { name: name.to_owned(), unit, is_log, from_zero: false, limits: Vec::new() }
     }
 }
 

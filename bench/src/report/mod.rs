@@ -20,6 +20,7 @@ mod origins;
 mod page;
 mod samples;
 mod sections;
+mod sla;
 mod source;
 mod unit;
 
@@ -34,6 +35,7 @@ use system_tests::cluster::outcome::ClusterReport;
 
 use self::hdr::TimeUnit;
 use self::page::Page;
+use self::sla::Sla;
 use self::source::{Results, Source};
 use crate::load::report::hgrm;
 use crate::origin::outcome::OriginReport;
@@ -51,6 +53,9 @@ pub struct Options {
     /// Add up load generators that ran at the same time: all files, or those with the same NAME
     #[arg(long)]
     merge: bool,
+    /// Latency limits to draw as lines on the page's charts: 2ms, or p99=2ms,p99.9=5ms
+    #[arg(long, value_delimiter = ',', value_name = "[PERCENTILE=]LATENCY")]
+    sla: Vec<Sla>,
     /// Title of the report
     #[arg(long)]
     title: Option<String>,
@@ -87,12 +92,13 @@ pub fn run(options: &Options) -> io::Result<()> {
     }
     source::disambiguate(&mut sources);
     let extension = options.out.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    let page = || sections::page(options.title.as_deref(), &sources);
+    let mut page = sections::page(options.title.as_deref(), &sources);
+    sla::draw(&options.sla, &mut page);
     let write = |text: String| files::write(&options.out, |out| out.write_all(text.as_bytes()));
     match extension.as_str() {
-        "html" | "htm" => write(page().html())?,
-        "txt" => write(page().text())?,
-        "csv" => write(page().csv())?,
+        "html" | "htm" => write(page.html())?,
+        "txt" => write(page.text())?,
+        "csv" => write(page.csv())?,
         "json" => files::write_json(&options.out, &sources)?,
         "hgrm" | "hdr" => {
             let latency = sources.iter().find_map(Source::latency);

@@ -122,7 +122,9 @@ fn everything() -> Page {
         source("failovers", Results::Cluster(Box::new(cluster()))),
         read("memtier.json", &memtier(1, 1..=100)).remove(0),
     ];
-    page(None, &sources)
+    let mut page = page(None, &sources);
+    super::sla::draw(&["p99=2ms".parse().unwrap()], &mut page);
+    page
 }
 
 /// Runs the page's script and then the JavaScript in `last`, which may use the data in `given`.
@@ -160,8 +162,10 @@ fn every_chart_is_drawn_with_its_stats_and_without_an_error() {
         assert!(!svg.contains("NaN") && !svg.contains("undefined"), "{}: {svg}", titled.title);
         let shapes = svg.matches("<path").count();
         match &titled.chart {
-            Chart::Lines { lines, .. } => {
+            Chart::Lines { lines, y, .. } => {
                 kinds[0] += 1;
+                let is_drawn = key.contains("SLA p99") && svg.contains("stroke-width=\"1.5\"");
+                assert_eq!(is_drawn, !y.limits.is_empty(), "{}: {key}", titled.title);
                 assert!(lines.iter().all(|line| !line.points.is_empty()), "{}", titled.title);
                 let is_named = lines.len() == 1 || lines.iter().all(|line| key.contains(&escape(&line.name)));
                 assert!(is_named, "{}: {key}", titled.title);

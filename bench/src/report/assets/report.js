@@ -106,7 +106,10 @@ var report = (function () {
     option.series = chart.lines.map(function (line, number) {
       return { type: 'line', name: line.name, data: line.points, showSymbol: line.points.length < 24, symbolSize: 6,
         color: colour[number], lineStyle: { width: 2, type: line.is_dashed ? 'dashed' : 'solid' } };
-    });
+    }).concat(chart.y.limits.map(function (limit) {
+      return { type: 'line', name: limit.name, data: limit.points, showSymbol: false, silent: true, color: palette.ink,
+        lineStyle: { width: 1.5, type: 'dashed' }, tooltip: { show: false } };
+    }));
     return option;
   }
 
@@ -232,11 +235,12 @@ var report = (function () {
       return '<span>1</span><span class="ramp" style="background:linear-gradient(to right,' + palette.heat.join(',') +
         ')"></span><span>' + count(most(chart)) + ' requests in ' + FORMATS.seconds(chart.span_ms / 1e3) + '</span>';
     }
-    var named = chart.lines || chart.series;
+    var limits = chart.y ? chart.y.limits : [], named = (chart.lines || chart.series).concat(limits);
     if (named.length < 2) return '';
     var colour = chart.lines ? colours(chart, palette) : palette.lines;
     return named.map(function (one, at) {
-      var style = (one.is_dashed ? 'dashed ' : 'solid ') + colour[at % colour.length];
+      var style = (one.is_dashed ? 'dashed ' : 'solid ') +
+        (limits.includes(one) ? palette.ink : colour[at % colour.length]);
       return '<button type="button" aria-pressed="true"><i style="border-top:4px ' + style + '"></i>' +
         escape(one.name) + '</button>';
     }).join('');
