@@ -11,8 +11,10 @@ use super::chart::{Chart, Titled};
 use super::grid::Grid;
 use crate::load::caveat::Caveat;
 
-const CHART_LIBRARY: &str = include_str!("assets/echarts.js");
-const SCRIPT: &str = include_str!("assets/report.js");
+/// Apache ECharts.
+pub const CHART_LIBRARY: &str = include_str!("assets/echarts.js");
+/// Our own script.
+pub const SCRIPT: &str = concat!(include_str!("assets/report.js"), include_str!("assets/save.js"));
 const STYLE: &str = include_str!("assets/report.css");
 
 /// A whole report.
@@ -226,7 +228,9 @@ impl Section {
             let title = escape(&titled.title);
             let _ = write!(
                 out,
-                "<h3>{title}</h3>\n<div class=\"key\" id=\"key-{number}\"></div>\n\
+                "<div class=\"caption\"><h3>{title}</h3>\
+                 <button type=\"button\" data-save=\"{number}\">Save as SVG</button></div>\n\
+                 <div class=\"key\" id=\"key-{number}\"></div>\n\
                  <div class=\"chart\" id=\"chart-{number}\" role=\"img\" aria-label=\"{title}\"></div>\n"
             );
             *number += 1;

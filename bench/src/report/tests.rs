@@ -11,7 +11,7 @@ use system_tests::cluster::write_stats::WriteTimeline;
 
 use super::chart::{Axis, Chart, Line};
 use super::hdr::tests::packed;
-use super::page::{Page, escape};
+use super::page::{CHART_LIBRARY, Page, SCRIPT, escape};
 use super::sections::page;
 use super::source::{Results, Source};
 use super::unit::Unit as PageUnit;
@@ -129,7 +129,7 @@ fn everything() -> Page {
 
 /// Runs the page's script and then the JavaScript in `last`, which may use the data in `given`.
 fn run_script(given: &str, last: &str) -> Result<Vec<String>, String> {
-    let sources = [include_str!("assets/echarts.js"), include_str!("assets/report.js"), last].join(";\n");
+    let sources = [CHART_LIBRARY, SCRIPT, last].join(";\n");
     let [sources, given] = [sources.as_str(), given].map(|text| serde_json::to_string(text).unwrap());
     let globals = format!("{{ given: {given}, setTimeout() {{}} }}");
     let call = format!("console.log(JSON.stringify(require('vm').runInNewContext({sources}, {globals})))");
@@ -194,6 +194,19 @@ fn every_chart_is_drawn_with_its_stats_and_without_an_error() {
     assert!(kinds.iter().all(|count| *count > 0), "{kinds:?}");
 }
 
+#[test]
+#[ignore = "needs Node.js"]
+fn a_saved_chart_has_its_title_and_legend_as_text() {
+    let script = "[chartFile(given, [{ text: given, colours: ['red'], isDashed: true }],
+                  { width: 900, height: 300, svg: '<svg id=\"drawn\"/>' }, { ink: 'black', background: 'white' })]";
+    let file = run_script("<a>\u{1}&", script).unwrap().remove(0);
+    assert_eq!(file.matches(">&#60;a&#62;&#38;</text>").count(), 2, "{file}");
+    assert!(
+        file.starts_with("<svg xmlns=") && file.contains("<svg id=\"drawn\"/>") && file.contains("\"red\""),
+        "{file}"
+    );
+}
+
 /// Tables are formatted in Rust, and charts by the script.
 #[test]
 #[ignore = "needs Node.js"]
@@ -241,6 +254,7 @@ fn the_page_is_one_file_with_a_place_for_every_chart() {
     let page = everything();
     let html = page.html();
     assert_eq!(html.matches("class=\"chart\"").count(), page.charts().count());
+    assert_eq!(html.matches("<button type=\"button\" data-save=").count(), page.charts().count());
     assert!(html.contains(&format!("id=\"chart-{}\"", page.charts().count() - 1)));
     let own = html.replace(include_str!("assets/echarts.js"), "");
     for foreign in [" src=", " href=", "@import", "url(", "a </script> b", "<b>s"] {
