@@ -21,6 +21,8 @@ const US_PER_MS: f64 = 1000.0;
 const ROUNDING: f64 = 0.005;
 /// Fields of the totals. Each is null if it cannot be computed.
 const REQUIRED: [&str; 6] = ["Count", "Ops/sec", "Hits/sec", "Misses/sec", "Average Latency", "Max Latency"];
+/// The last second needs one in this many requests of the second before it to have percentiles.
+const LAST_SECOND_RATIO_MAX: u64 = 10;
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// The key prefix of results that average several runs; the number of runs follows.
@@ -66,7 +68,7 @@ pub fn read(file: &Value, text: &str) -> Result<(LoadReport, Details), String> {
     let mut decoder = decoder();
     let (mut samples, commands) = (histogram(totals, &mut decoder), commands(text, &mut decoder));
     if samples.total() == 0 {
-        // For several runs, some versions write no latencies into the totals.
+        // For several runs, some versions write no latencies and no count into the totals.
         commands.iter().for_each(|command| samples.add(&command.samples));
     }
     let mut latency = latency(totals, &samples);
@@ -113,7 +115,7 @@ fn latency(row: &Value, samples: &Samples) -> Latency {
         total => samples.at_rank((quantile * total as f64).round() as u64),
     };
     let [p50_us, p90_us, p99_us, p999_us, p9999_us] = [0.5, 0.9, 0.99, 0.999, 0.9999].map(at);
-    let count = row["Count"].as_f64().map_or(summary.count, |count| count as u64);
+    let count = row["Count"].as_f64().filter(|count| *count > 0.0).map_or(summary.count, |count| count as u64);
     // Without requests, the printed percentiles are the lowest bucket.
     let curve = if summary.count == 0 && count > 0 { printed } else { summary.curve };
     Latency { count, mean_us, stdev_us: summary.stdev_us, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us, curve }
@@ -151,7 +153,14 @@ fn history(stats: &Value) -> History {
     };
     let seconds = stats["Totals"]["Time-Serie"].as_object().into_iter().flatten();
     let started_s = stats["Runtime"]["Start time"].as_f64().filter(|ms| *ms > 0.0).map(|ms| ms / 1000.0);
-    History { span_s: 1.0, ..History::new(started_s, seconds.filter_map(interval).collect()) }
+    let mut history = History { span_s: 1.0, ..History::new(started_s, seconds.filter_map(interval).collect()) };
+    // The last second often has only the requests that were in flight at the end, whose median would be a spike.
+    if let [.., before, last] = &mut history.intervals[..]
+        && last.requests < before.requests / LAST_SECOND_RATIO_MAX
+    {
+        last.percentiles.retain(|(quantile, _)| *quantile >= 1.0);
+    }
+    history
 }
 
 fn load(file: &Value, stats: &Value, latency: Latency) -> LoadReport {
@@ -317,7 +326,9 @@ mod tests {
             value["ALL STATS"][name]["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"] =
                 hdr::tests::packed(range).into();
         }
+        value["ALL STATS"]["Totals"]["Count"] = 0.into();
         let latency = report(&value.to_string()).unwrap().latency;
+        assert_eq!(latency.count, 1000);
         assert_eq!([latency.p50_us, latency.p99_us, latency.max_us], [500.0, 990.0, 1000.0]);
     }
 
@@ -325,6 +336,15 @@ mod tests {
     fn a_connection_that_broke_is_no_lost_request() {
         let report = report(&file("ALL STATS", "\"Connection Errors\": 3,")).unwrap();
         assert_eq!((report.faults(), report.broken), (0, Some(3)));
+    }
+
+    #[test]
+    fn a_last_second_with_few_requests_keeps_only_its_maximum() {
+        for (count, expected) in [(4, &[(1.0, 3000.0)][..]), (400, &[(0.5, 2000.0), (1.0, 3000.0)])] {
+            let last = serde_json::json!({ "Count": count, "p50.00": 2.0, "Max Latency": 3.0 });
+            let stats = serde_json::json!({ "Totals": { "Time-Serie": { "9": { "Count": 1000 }, "10": last } } });
+            assert_eq!(history(&stats).intervals[1].percentiles, expected);
+        }
     }
 
     #[test]
