@@ -29,6 +29,8 @@ const DAMAGED: &str = "has no complete HdrHistogram: copy the file again, or rem
 /// What a bucket that is not empty takes from the budget: its size in memory.
 const BUCKET_BYTES: usize = 16;
 const DIGITS_MAX: u64 = 5;
+/// V0 and V1 consist mostly of empty buckets, which are skipped in runs of this length.
+const ZEROS: [u8; 128] = [0; 128];
 
 /// The bits of a cookie that give the size of a count.
 const WORD_BITS: u64 = 0xf0;
@@ -84,6 +86,11 @@ impl Decoder {
         let mut counts = Fields(fields.take(header.counts_bytes)?);
         let (mut samples, mut index) = (Samples::default(), 0_u64);
         while !counts.0.is_empty() {
+            if let Some(rest) = counts.0.strip_prefix(&ZEROS) {
+                index = index.saturating_add((ZEROS.len() / header.word_bytes.unwrap_or(1)) as u64);
+                counts.0 = rest;
+                continue;
+            }
             let count = match header.word_bytes {
                 Some(bytes) => i64::try_from(counts.number(bytes)?).map_err(|_| DAMAGED)?,
                 None => counts.zigzag()?,
@@ -220,10 +227,10 @@ mod tests {
     #[test]
     fn every_version_and_word_size_is_decoded() {
         for (version, word) in [V0, V1].into_iter().flat_map(|version| [2, 4, 8].map(|word| (version, word))) {
-            let mut counts = [(0, word as usize); 40];
-            (counts[3].0, counts[33].0) = (7, 300);
+            let mut counts = [(0, word as usize); 100];
+            (counts[33].0, counts[99].0) = (7, 300);
             let integers = compressed(version, &plain(version, word, &bytes(&counts)));
-            assert_eq!(decode(&integers, 1000), Ok(vec![(3.0, 7), (35.0, 300)]), "{version:x}, {word}");
+            assert_eq!(decode(&integers, 1000), Ok(vec![(35.0, 7), (639.0, 300)]), "{version:x}, {word}");
             for length in 0..integers.len() {
                 assert_eq!(decode(&integers[..length], 1000), Err(DAMAGED), "{version:x}, {word}, {length}");
             }
