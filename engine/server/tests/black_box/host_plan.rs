@@ -5,6 +5,10 @@ use std::fs;
 use testkit::{Server, free_port, two_cores, wait_until};
 
 const VALUES: u64 = 4000;
+const LARGE_VALUES: u64 = 20;
+const LARGE_BYTES: usize = 1 << 20;
+/// The server does not survey its pages again for a smaller change.
+const SLACK_BYTES: u64 = 1 << 20;
 
 /// Sum of a field such as `local_bytes=` over all cores of INFO numa.
 fn sum(info: &str, field: &str) -> u64 {
@@ -41,13 +45,16 @@ fn memory_is_bound_as_planned_and_info_agrees_with_the_kernel() {
     let mut client = server.client();
     let mut pipeline = redis::pipe();
     (0..VALUES).for_each(|key| _ = pipeline.set(key, &[7u8; 1000]).ignore());
+    (0..LARGE_VALUES).for_each(|key| _ = pipeline.set(format!("large:{key}"), vec![7u8; LARGE_BYTES]).ignore());
+    (0..VALUES).for_each(|field| _ = pipeline.hset("hash", field, &[7u8; 1000]).ignore());
     pipeline.exec(&mut client).unwrap();
+    let data_bytes = 2000 * VALUES + LARGE_VALUES * LARGE_BYTES as u64;
     // The server samples once a second, while the kernel may still be moving pages.
     wait_until("INFO numa agrees with the kernel", || {
         let info: String = redis::cmd("INFO").arg("numa").query(&mut client).unwrap();
         let reported = (sum(&info, "local_bytes=") + sum(&info, "remote_bytes="), sum(&info, "huge_bytes="));
         let counted = bound_bytes(server.pid());
-        let agrees = reported == counted && reported.0 > 1000 * VALUES;
+        let agrees = reported.0.abs_diff(counted.0) < SLACK_BYTES && reported.1 == counted.1 && counted.0 > data_bytes;
         if agrees {
             assert_eq!(info.matches("cpu=").count(), cores.len(), "{info}");
             assert_eq!(sum(&info, "remote_bytes="), 0, "bound memory is on its node: {info}");

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use testkit::{RawConnection, Server, TIMEOUT, free_port, read_to_close};
+use testkit::{RawConnection, Server, TIMEOUT, exchange, free_port, read_to_close, wait_until};
 
 /// Starts a server with its HTTP endpoint on a free port. Returns it and that port.
 fn start() -> (Server, u16) {
@@ -32,6 +32,31 @@ pub fn get(port: u16, path: &str) -> String {
 pub fn value(page: &str, name: &str) -> f64 {
     let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {name} in {page}")).parse().expect("a number")
+}
+
+#[test]
+fn response_times_count_each_request_once_and_include_the_wait_for_a_stalled_core() {
+    const READERS: usize = 24;
+    let (server, port) = start_with(&["--threads", "4", "--enable-debug-command", "yes"]);
+    let (mut sleeper, mut readers) = (server.connect(), [(); READERS].map(|()| server.connect()));
+    // All responses, and those above 67 ms.
+    let counts = || {
+        let page = get(port, "/metrics");
+        let all = value(&page, "pinion_response_duration_seconds_count");
+        [all, all - value(&page, "pinion_response_duration_seconds_bucket{le=\"0.067108864\"}")].map(|it| it as usize)
+    };
+    // A round in which the readers come before or after the stall is repeated.
+    wait_until("all requests of a round count as slow", || {
+        let [all, slow] = counts();
+        exchange(&mut sleeper, b"PING\r\n", b"+PONG\r\n");
+        sleeper.write_all(b"DEBUG SLEEP 0.4\r\n").unwrap();
+        let keys = String::from_iter((0..200).map(|key| format!(" {key}")));
+        readers.iter_mut().for_each(|reader| reader.write_all(format!("EXISTS{keys}\r\n").as_bytes()).unwrap());
+        readers.iter_mut().for_each(|reader| exchange(reader, b"", b":0\r\n"));
+        exchange(&mut sleeper, b"", b"+OK\r\n");
+        wait_until("every request is counted", || counts()[0] == all + READERS + 2);
+        counts()[1] > slow + READERS
+    });
 }
 
 #[test]

@@ -152,6 +152,16 @@ test('the theme follows the system, and a switch outlasts a reload', async () =>
   });
 });
 
+test('the verdict counts the notices below it', async () => {
+  const page = await open(browser, server.url, DESKTOP);
+  const notice = { id: 'late-ticks', severity: 'notice', summary: 'Ticks were late', remedy: 'Wait' };
+  await page.route('**/api/status', async (route) => {
+    await route.fulfill({ json: { ...await server.get('api/status'), problems: [notice] } });
+  });
+  await sees(page, '#verdict', '1 notice for this server');
+  await page.close();
+});
+
 test('full memory becomes the verdict, with a remedy', async () => {
   await asAdmin(['CONFIG', 'SET', 'maxmemory-policy', 'noeviction', 'maxmemory', '1mb']);
   await both(async (page) => {
