@@ -203,6 +203,21 @@ fn a_leader_or_primary_whose_links_are_too_slow_for_leases_is_replaced() {
 }
 
 #[test]
+fn a_former_leader_whose_disk_hangs_does_not_keep_reports_from_its_successor() {
+    simulated(|| {
+        let cluster = one_shard(Settings { sync_time: ms(60), ..Settings::default() });
+        for stall_ms in [550, 700, 850] {
+            primary(&cluster, false);
+            let leader = cluster.survey().leader.unwrap();
+            pass(
+                &cluster,
+                &[(leader, Kind::Stall("pinion-control"), 0, stall_ms), (leader, Kind::HungDisk, 250, 8000)],
+            );
+        }
+    });
+}
+
+#[test]
 fn a_primary_whose_every_fsync_outlasts_the_timeout_is_replaced() {
     simulated(|| {
         let cluster =

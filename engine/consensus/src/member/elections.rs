@@ -30,7 +30,7 @@ const MEASURE_EVERY: Deadline = Deadline::new(1000, 100);
 impl Member {
     /// How long a voter refuses to vote for another node after it has heard from the leader. Voters start an election
     /// within twice this time, so a new leader exists before the leases granted by the old one expire.
-    fn election_lease(&self) -> Duration {
+    pub(super) fn election_lease(&self) -> Duration {
         self.timing().lease * 4 / 10
     }
 

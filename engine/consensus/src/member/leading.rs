@@ -82,6 +82,10 @@ impl Member {
             _ if membership.voter_ids().eq([current.id]) => Some(Duration::ZERO),
             acked_at => acked_at.and_then(|at| lock(&self.0.suspension).elapsed(at, self.0.host.now())),
         };
+        // A leader whose disk hangs does not learn of its successor, and the sender would keep using it as a relay.
+        if request.term > metrics.current_term && acked_ago.is_none_or(|age| age > self.election_lease()) {
+            return Err(Status::failed_precondition("this node is no longer the leader"));
+        }
         let (now, view) = (self.0.began.elapsed(), Arc::clone(&current.views.borrow()));
         // This happens when a voter was restored from a backup, and then helped to elect a leader that was behind.
         let is_ahead =
