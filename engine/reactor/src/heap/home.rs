@@ -132,7 +132,7 @@ unsafe extern "C" fn map(
             return null_mut();
         }
         // The core's start reports whether binding is permitted.
-        let _ = (*hooks.cast::<Hooks>()).territory.add(start.addr()..start.addr() + bytes);
+        let _ = (*hooks.cast::<Hooks>()).territory.include(start.addr()..start.addr() + bytes);
         (*is_zero, *is_committed) = (true, true);
         start
     }

@@ -80,7 +80,7 @@ impl Arena {
     /// As for [`Territory::add`].
     pub fn set_territory(&mut self, territory: Territory) -> io::Result<()> {
         self.territory = Some(territory);
-        self.extents().map(|extent| territory.add(extent.addresses())).fold(Ok(()), Result::and)
+        self.extents().map(|extent| territory.include(extent.addresses())).fold(Ok(()), Result::and)
     }
 
     /// What `set_territory` has set.
@@ -153,7 +153,7 @@ impl Arena {
         }
         if let Some(territory) = self.territory {
             // The first extent has shown whether binding is permitted.
-            let _ = territory.add(extent.addresses());
+            let _ = territory.include(extent.addresses());
         }
         self.current.append(extent);
     }

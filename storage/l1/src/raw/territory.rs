@@ -5,7 +5,7 @@
 //! Invariants
 //! - A range is recorded before its pages are used, and stays for the life of the process.
 //! - Nothing here allocates or locks after `Territories::new`, because the heap's allocator calls it.
-//! - Once `set_strict` and every concurrent `add` have returned, all recorded ranges have the new policy.
+//! - Once `set_strict` and every concurrent `include` have returned, all recorded ranges have the new policy.
 
 use std::cell::Cell;
 use std::io;
@@ -108,7 +108,7 @@ impl Territory {
     ///
     /// # Errors
     /// The error of `mbind`, which most containers forbid.
-    pub fn add(self, range: Range<usize>) -> io::Result<()> {
+    pub fn include(self, range: Range<usize>) -> io::Result<()> {
         let own = &self.all.cores[self.core];
         let bounds = own.bounds.get(own.count.fetch_add(1, SeqCst));
         if let Some([start, end]) = bounds {
@@ -196,7 +196,7 @@ mod tests {
     fn addresses_lead_to_cores_and_only_other_nodes_are_visited() {
         let all = Territories::new(&[Some(0), Some(0), Some(1)], false, false);
         for core in 0..3 {
-            all.of(core).add(4096 * (core + 1)..4096 * (core + 2)).unwrap();
+            all.of(core).include(4096 * (core + 1)..4096 * (core + 2)).unwrap();
             all.of(core).set_heap_flags(10 + core as i32);
         }
         assert_eq!([4095, 4096, 8192, 16_384].map(|at| all.core_at(at)), [None, Some(0), Some(1), None]);
