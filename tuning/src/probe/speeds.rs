@@ -8,8 +8,8 @@ use crate::tree::Tree;
 
 /// The files that rate a CPU, the most reliable first.
 const RATINGS: [&str; 3] = ["cpu_capacity", "cpufreq/cpuinfo_max_freq", "cpufreq/base_frequency"];
-/// A core with at least this percentage of another's rating is of the same kind. The best cores of one kind may boost
-/// a few percent higher than the rest.
+/// A core with at least this percentage of the next higher rating is of the same kind. AMD's firmware ranks equal cores
+/// by clock rates that are a few percent apart, so only a gap separates two kinds, however wide each one is.
 const SAME_KIND_PERCENT: u64 = 90;
 
 /// The speed of each CPU's kind of core, in percent of the fastest kind. Empty unless the host rates all of `cpus`.
@@ -31,11 +31,12 @@ pub fn read(tree: &Tree, cpus: &BTreeSet<usize>) -> BTreeMap<usize, u8> {
 fn percentages(ratings: &[u32]) -> Vec<u8> {
     let distinct: BTreeSet<u64> = ratings.iter().copied().map(u64::from).collect();
     let highest = distinct.last().copied().unwrap_or(1);
-    let (mut kind, mut percentages) = (highest, BTreeMap::new());
+    let (mut kind, mut previous, mut percentages) = (highest, highest, BTreeMap::new());
     for rating in distinct.into_iter().rev() {
-        if rating * 100 < kind * SAME_KIND_PERCENT {
+        if rating * 100 < previous * SAME_KIND_PERCENT {
             kind = rating;
         }
+        previous = rating;
         percentages.insert(rating, (kind * 100 / highest) as u8);
     }
     ratings.iter().map(|&rating| percentages[&u64::from(rating)]).collect()

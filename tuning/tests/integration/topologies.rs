@@ -70,6 +70,15 @@ fn event_loops_get_fast_cores_and_interrupts_slow_ones() {
     assert_eq!(roles(&capacities(60, 990), &cores(4)), ["1-4", "0"]);
 }
 
+/// Regression test: equal cores with ranked clock rates became several kinds.
+#[test]
+fn only_a_gap_in_clock_rates_separates_kinds_of_cores() {
+    let khz = |cpu| if cpu < 32 { 2_500_000 } else { 4_000_000 + (cpu - 32) * 100_000 };
+    let rates = (0..64).map(|cpu| (format!("{CPU}/cpu{cpu}/cpufreq/cpuinfo_max_freq"), khz(cpu).to_string()));
+    let speeds: Vec<_> = changed("graviton", rates).cpus.iter().map(|cpu| cpu.speed).collect();
+    assert_eq!(speeds, [[Some(35); 32], [Some(100); 32]].concat());
+}
+
 #[test]
 fn speeds_are_unknown_unless_all_cpus_have_a_rating() {
     let changes = ["cpu_capacity", "cpufreq/cpuinfo_max_freq"].map(|file| (format!("{CPU}/cpu3/{file}"), "0"));
