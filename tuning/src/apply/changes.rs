@@ -149,7 +149,7 @@ impl Preparation {
         }
         let mut missing = BTreeSet::new();
         for planned in &plan.irqs {
-            let found = facts.nics.iter().flat_map(|nic| &nic.irqs).find(|irq| planned.matches(irq));
+            let found = planned.find(&plan.irqs, &facts.nics);
             let Some((irq, now)) = found.and_then(|irq| Some((irq, irq.cpus.as_ref()?))) else {
                 missing.insert(planned.number as usize);
                 continue;

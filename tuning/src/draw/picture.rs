@@ -175,7 +175,9 @@ impl Host<'_> {
     }
 
     fn nic(&self, nic: &Nic) -> Part {
-        let planned = self.plan.irqs.iter().filter(|planned| nic.irqs.iter().any(|irq| planned.matches(irq)));
+        let irqs = &self.plan.irqs;
+        let planned =
+            irqs.iter().filter(|irq| irq.find(irqs, &self.facts.nics).is_some_and(|it| nic.irqs.contains(it)));
         let cpus: BTreeSet<usize> = planned.filter_map(|irq| cpus::parse(&irq.cpus)).flatten().collect();
         let queues = (nic.queues > 0).then(|| counted(nic.queues, "queue"));
         Part::Device {

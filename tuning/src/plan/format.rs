@@ -92,8 +92,20 @@ pub struct Irq {
 }
 
 impl Irq {
+    /// The interrupt of `nics` that it stands for, as one of the `planned` ones. Interrupts that share a name are told
+    /// apart by number, or by their order if the numbers have changed.
+    pub fn find<'a>(&self, planned: &[Irq], nics: &'a [facts::Nic]) -> Option<&'a facts::Irq> {
+        let matching = nics.iter().flat_map(|nic| &nic.irqs).filter(|irq| self.matches(irq));
+        let found: BTreeMap<u32, &facts::Irq> = matching.map(|irq| (irq.number, irq)).collect();
+        let namesakes = planned.iter().filter(|other| other.name == self.name).map(|other| other.number);
+        if self.name.is_none() || namesakes.clone().all(|number| found.contains_key(&number)) {
+            return found.get(&self.number).copied();
+        }
+        found.into_values().nth(namesakes.filter(|&number| number < self.number).count())
+    }
+
     /// True if it stands for this interrupt of a host: by name, or by number if it has no name.
-    pub fn matches(&self, irq: &facts::Irq) -> bool {
+    fn matches(&self, irq: &facts::Irq) -> bool {
         if self.name.is_some() { irq.name == self.name } else { irq.number == self.number }
     }
 }

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use settings::Cores;
+use tuning::apply::{Change, Preparation};
 use tuning::facts::HostLimits;
-use tuning::plan::{Options, foreign, propose};
+use tuning::plan::{Options, Plan, foreign, propose};
 use tuning::tree::Tree;
 use tuning::{cpus, probe};
 
@@ -100,6 +101,29 @@ fn each_mlx4_queue_is_placed_once_and_on_one_cpu() {
     let plan = plan(&facts("interleaved"), &Options::default());
     let of_card: Vec<&str> = plan.irqs.iter().filter(|irq| irq.number >= 60).map(|irq| irq.cpus.as_str()).collect();
     assert_eq!(of_card, ["1,3,5,7", "1", "3", "5", "7", "1", "3", "5", "7"]);
+}
+
+/// Regression test: `apply` moved the first interrupt of a name repeatedly, and the others never.
+#[test]
+fn interrupts_that_share_a_name_are_each_moved_once() {
+    let mut facts = facts("graviton");
+    facts.nics[0].irqs.iter_mut().for_each(|irq| irq.name = Some("ens5".to_owned()));
+    let mut plan = plan(&facts, &Options::default());
+    let moved = |plan: &Plan, facts: &HostLimits| -> Vec<u32> {
+        let changes = Preparation::new(plan, facts, &Tree::Files(files("graviton"))).changes;
+        let number = |change| match change {
+            Change::Value { path, .. } => path.strip_prefix("proc/irq/")?.split('/').next()?.parse().ok(),
+            _ => None,
+        };
+        changes.into_iter().filter_map(number).collect()
+    };
+    let numbers = |facts: &HostLimits| Vec::from_iter(facts.nics[0].irqs.iter().map(|irq| irq.number));
+    assert_eq!(moved(&plan, &facts), numbers(&facts));
+    let mut rebooted = facts.clone();
+    rebooted.nics[0].irqs.iter_mut().for_each(|irq| irq.number += 1);
+    assert_eq!(moved(&plan, &rebooted), numbers(&rebooted));
+    plan.irqs.remove(0);
+    assert_eq!(moved(&plan, &facts), numbers(&facts)[1..]);
 }
 
 #[test]
