@@ -46,9 +46,11 @@ impl<'a> Cards<'a> {
         nodes.into_iter().collect()
     }
 
-    /// The queue count of the main cards, which bounds the useful number of interrupt CPUs.
+    /// The queue count of the main cards, which bounds the useful number of interrupt CPUs. If they have no interrupts,
+    /// all cards count: a synthetic card, as on Azure, receives through the interrupts of a virtual function.
     pub fn queue_count(&self) -> usize {
-        self.main.iter().map(|card| card.queues.max(1).min(card.irqs.len())).sum()
+        let cards = if self.main.iter().all(|card| card.irqs.is_empty()) { &self.all } else { &self.main };
+        cards.iter().map(|card| card.queues.max(1).min(card.irqs.len())).sum()
     }
 }
 

@@ -134,9 +134,9 @@ fn the_named_card_decides_which_cores_are_near() {
     assert_eq!(roles(&facts, &named("eno1")), ["2,4,6,8", "0"]);
     let line = propose(&facts, &named("bond0")).unwrap_err();
     assert!(line.starts_with("--nic bond0: no such network card; choose from eno1, ens2, ens2d1 ("), "{line}");
-    // Its node counts even if its interrupts are hidden.
+    // Its node counts even if it has no interrupts, and those of the other cards still get a core of their own.
     facts.nics[0].irqs.clear();
-    assert_eq!(roles(&facts, &named("eno1"))[0], "0,2,4,6");
+    assert_eq!(roles(&facts, &named("eno1")), ["2,4,6,8", "0"]);
     facts.nics.clear();
     assert!(propose(&facts, &named("eno1")).unwrap_err().ends_with("omit --nic"));
 }
