@@ -138,7 +138,7 @@ fn change(root: &Path, changes: &[Change], revert: &Path) -> Result<(), String> 
     let mut failed = 0;
     for (index, change) in changes.iter().enumerate() {
         let Err(error) = make(root, change) else { continue };
-        if failed == index && matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) {
+        if failed == index && is_host_locked(change, error.kind()) {
             // No change has succeeded, and the rest would be refused too, so give up. The revert script has nothing to
             // undo, and is harmless if it cannot be removed.
             let _ = fs::remove_file(revert);
@@ -152,6 +152,13 @@ fn change(root: &Path, changes: &[Change], revert: &Path) -> Result<(), String> 
         0 => Ok(()),
         _ => Err(format!("{failed} of {} failed; `sh {shown}` undoes the others", counted(changes.len(), "change"))),
     }
+}
+
+/// True if this failure means that the host allows no changes. The kernel also denies root the permission to move
+/// certain interrupts, which says nothing about the other changes.
+fn is_host_locked(change: &Change, error: ErrorKind) -> bool {
+    let is_interrupt = matches!(change, Change::Value { subject: Subject::Interrupt(_), .. });
+    error == ErrorKind::ReadOnlyFilesystem || (error == ErrorKind::PermissionDenied && !is_interrupt)
 }
 
 /// Creates a file and syncs it to disk.
@@ -224,6 +231,15 @@ mod tests {
         let output = Command::new("sh").arg(&revert).output().unwrap();
         assert_eq!((read("a").as_str(), read("c").as_str()), ("1\n", "1\n"));
         assert!(!output.status.success(), "it says that there is no b");
+    }
+
+    #[test]
+    fn an_interrupt_that_cannot_be_moved_does_not_stop_other_changes() {
+        let subject = Subject::Interrupt("50".into());
+        let interrupt = Change::Value { subject, path: "a".into(), before: "1".into(), after: "2".into() };
+        assert!(!is_host_locked(&interrupt, ErrorKind::PermissionDenied));
+        assert!(is_host_locked(&interrupt, ErrorKind::ReadOnlyFilesystem));
+        assert!(is_host_locked(&value("a"), ErrorKind::PermissionDenied));
     }
 
     #[test]
