@@ -127,7 +127,9 @@ impl Host<'_> {
         let Some(node) = self.facts.nodes.iter().find(|node| Some(node.number) == number) else {
             return Part::Group { level: Level::Node, label: "Unknown node".to_owned(), parts };
         };
-        let loop_count = self.plan.cores.iter().filter(|core| node.cpus.contains(&core.cpu)).count();
+        // Faulty firmware lists a CPU in several nodes. It is drawn, and counted, in one.
+        let cpus = self.facts.cpus.iter().filter(|cpu| cpu.node == number);
+        let loop_count = cpus.filter(|cpu| self.plan.cores.iter().any(|core| core.cpu == cpu.number)).count();
         let label = joined([
             Some(format!("Node {}", node.number)),
             node.memory_bytes.map(memory_size),

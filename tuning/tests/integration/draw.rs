@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use tuning::draw::{Picture, svg, text};
+use tuning::facts::Node;
 use tuning::plan::{Options, Plan, propose};
 use tuning::probe;
 
@@ -47,6 +48,14 @@ fn each_cpu_and_device_is_drawn_once() {
             assert_eq!(image.matches(&label).count(), 1, "{label} of {:?}", facts.processor);
         }
     }
+}
+
+#[test]
+fn an_event_loop_is_counted_in_one_node_if_several_list_its_cpu() {
+    let mut facts = facts("laptop");
+    facts.nodes.push(Node { number: 1, ..facts.nodes[0].clone() });
+    let picture = text(&Picture::new(&facts, &plan(&facts, &Options::default())), false);
+    assert!(picture.contains("Node 1, 32 GiB, no CPUs\n"), "{picture}");
 }
 
 #[test]
