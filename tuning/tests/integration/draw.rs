@@ -23,6 +23,17 @@ fn the_manual_shows_a_real_picture() {
 }
 
 #[test]
+fn the_manual_shows_a_real_terminal_picture() {
+    const MANUAL: &str = "../docs/operate/tuning.md";
+    let facts = facts("laptop");
+    let picture = text(&Picture::new(&facts, &plan(&facts, &Options { cores: Some(6), ..Options::default() })), false);
+    let manual = fs::read_to_string(format!("{}/{MANUAL}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let (before, rest) = manual.split_once("```text\n").unwrap();
+    let (_, after) = rest.split_once("```").unwrap();
+    check_golden(MANUAL, &format!("{before}```text\n{picture}```{after}"));
+}
+
+#[test]
 fn the_terminal_shows_roles_without_colours() {
     let shared = Options { irq_cores: Some(0), ..with_ssds() };
     for (name, options) in [("laptop", Options { cores: Some(6), ..Options::default() }), ("interleaved", shared)] {
