@@ -25,6 +25,8 @@ pub enum Caveat {
     Faults,
     /// memtier_benchmark's replies have the size of errors.
     UncountedErrors,
+    /// memtier_benchmark's rate is more than its connections can reach at its mean latency.
+    ImpossibleRate,
     /// Merged load generators did not run at the same time.
     NotConcurrent,
     /// Open loop: send lag makes up most of the median or p99 latency.
@@ -38,10 +40,11 @@ pub enum Caveat {
 }
 
 impl Caveat {
-    const ALL: [Caveat; 8] = [
+    const ALL: [Caveat; 9] = [
         Caveat::NoReplies,
         Caveat::Faults,
         Caveat::UncountedErrors,
+        Caveat::ImpossibleRate,
         Caveat::NotConcurrent,
         Caveat::LoadWasLate,
         Caveat::LoadWasBusy,
@@ -64,6 +67,7 @@ impl Caveat {
         match self {
             Caveat::NoReplies => "no request was answered",
             Caveat::Faults | Caveat::UncountedErrors => "requests failed",
+            Caveat::ImpossibleRate => "the rate is too high",
             Caveat::NotConcurrent => "the runs were not simultaneous",
             Caveat::LoadWasLate | Caveat::LoadWasBusy => "the load was the limit",
             Caveat::ReadsMissed => "nearly all reads missed",
@@ -79,6 +83,10 @@ impl Caveat {
             Caveat::UncountedErrors => {
                 "requests failed: replies have the size of errors such as NOAUTH or OOM, which memtier_benchmark \
                  counts as successes; its output has the messages"
+            }
+            Caveat::ImpossibleRate => {
+                "the rate is too high for these connections and latencies, because memtier_benchmark mistimed the \
+                 run: repeat it with a longer duration"
             }
             Caveat::NotConcurrent => {
                 "the runs were not simultaneous, so the sum of their rates is too high: start them together, with the \
@@ -127,7 +135,7 @@ impl LoadReport {
         match caveat {
             Caveat::NoReplies => self.requests == 0,
             Caveat::Faults => self.faults() > 0 || !self.errors.is_empty(),
-            Caveat::UncountedErrors | Caveat::NotConcurrent => false,
+            Caveat::UncountedErrors | Caveat::ImpossibleRate | Caveat::NotConcurrent => false,
             Caveat::LoadWasLate => was_late,
             Caveat::TailWasLate => !was_late && is_late(self.lag_p999_us, latency.p999_us),
             Caveat::LoadWasBusy => {

@@ -23,6 +23,10 @@ const ROUNDING: f64 = 0.005;
 const REQUIRED: [&str; 6] = ["Count", "Ops/sec", "Hits/sec", "Misses/sec", "Average Latency", "Max Latency"];
 /// The last second needs one in this many requests of the second before it to have percentiles.
 const LAST_SECOND_RATIO_MAX: u64 = 10;
+/// The most that the resolution of memtier_benchmark's histograms adds to a short latency.
+const RESOLUTION_US: f64 = 8.0;
+/// A rate is impossible if it needs this many times the requests that can be in flight.
+const IN_FLIGHT_RATIO_MAX: f64 = 1.1;
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// The key prefix of results that average several runs; the number of runs follows.
@@ -173,6 +177,8 @@ fn load(file: &Value, stats: &Value, latency: Latency) -> LoadReport {
     // An error reply to a GET counts as a miss.
     let count = |name: &str| if has_errors { 0 } else { (number(name) * seconds) as u64 };
     let broken = totals["Connection Errors"].as_u64();
+    let is_mistimed = is_rate_impossible(&file["configuration"], totals, latency.mean_us);
+    let caveats = [has_errors.then_some(Caveat::UncountedErrors), is_mistimed.then_some(Caveat::ImpossibleRate)];
     LoadReport {
         requests,
         seconds,
@@ -183,7 +189,7 @@ fn load(file: &Value, stats: &Value, latency: Latency) -> LoadReport {
         broken,
         errors: broken.filter(|count| *count > 0).map(|count| ("connection error".into(), count)).into_iter().collect(),
         are_faults_unknown: true,
-        stated_caveats: has_errors.then_some(Caveat::UncountedErrors).into_iter().collect(),
+        stated_caveats: caveats.into_iter().flatten().collect(),
         latency,
         about: about(file),
         ..LoadReport::default()
@@ -211,6 +217,16 @@ fn about(value: &Value) -> Option<About> {
         sizes.into_iter().find(|sizes| !["", "null", "0-0"].contains(&sizes.as_str())).unwrap_or_default(),
     );
     Some(About { title, ..About::default() })
+}
+
+/// Checks the rate with Little's law. memtier_benchmark drops fractions of seconds when it averages its clients' start
+/// and end times, so it can divide by a duration that is a second or more too short.
+fn is_rate_impossible(configuration: &Value, totals: &Value, mean_us: f64) -> bool {
+    let in_flight_max: Option<f64> =
+        ["threads", "clients", "pipeline"].into_iter().map(|name| configuration[name].as_f64()).product();
+    let in_flight = totals["Ops/sec"].as_f64().unwrap_or(0.0) * (mean_us - RESOLUTION_US) / 1e6;
+    // In cluster mode, each client has a pipeline per node, and the file does not count the nodes.
+    totals.get("MOVED/sec").is_none() && in_flight_max.is_some_and(|max| in_flight > IN_FLIGHT_RATIO_MAX * max)
 }
 
 /// Infers error replies, which the file does not count, from the bytes received. False proves nothing.
@@ -375,6 +391,19 @@ mod tests {
             assert_eq!(report.caveats().contains(&Caveat::UncountedErrors), has_errors, "{rows:?}");
             assert!(report.are_faults_unknown);
             assert!(marked(LoadReport { are_faults_unknown: false, ..report }).are_faults_unknown);
+        }
+    }
+
+    #[test]
+    fn a_rate_that_the_connections_cannot_reach_is_marked() {
+        // 1,600 requests in flight for 0.5 ms each allow 3.2 million per second.
+        for (rate, more, expected) in [
+            ("3200000", "", &[][..]),
+            ("4000000", "", &[Caveat::ImpossibleRate]),
+            ("4000000", "\"MOVED/sec\": 0,", &[]),
+        ] {
+            let report = report(&file("ALL STATS", more).replace("1000.0", rate)).unwrap();
+            assert_eq!(report.caveats(), expected, "{rate} {more}");
         }
     }
 
