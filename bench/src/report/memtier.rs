@@ -191,13 +191,13 @@ fn load(file: &Value, stats: &Value, latency: Latency) -> LoadReport {
         are_faults_unknown: true,
         stated_caveats: caveats.into_iter().flatten().collect(),
         latency,
-        about: about(file),
+        about: about(file, stats),
         ..LoadReport::default()
     }
 }
 
 /// Describes the run's configuration, as far as the file records it.
-fn about(value: &Value) -> Option<About> {
+fn about(value: &Value, stats: &Value) -> Option<About> {
     let configuration = value.get("configuration")?;
     let text = |name: &str| match &configuration[name] {
         Value::String(text) => text.clone(),
@@ -205,18 +205,25 @@ fn about(value: &Value) -> Option<About> {
     };
     let connections = configuration["clients"].as_u64()? * configuration["threads"].as_u64()?;
     let sizes = [text("data_size_list"), text("data_size_range").replace(':', "-"), text("data_size")];
+    // Older versions write an unset option as "(null)".
+    let socket = configuration["unix socket"].as_str().filter(|path| *path != "(null)");
+    let skipped_keys = configuration["key_minimum"].as_u64().unwrap_or(0).saturating_sub(1);
     let title = format!(
-        "{}:{} ({}), {} connections, pipeline {}, memtier_benchmark\n{} keys, SET:GET {}, values {}",
-        text("server"),
-        text("port"),
+        "{} ({}), {} connections, pipeline {}, memtier_benchmark\n{} keys, {}, values {}",
+        socket.map_or_else(|| format!("{}:{}", text("server"), text("port")), str::to_owned),
         text("protocol"),
         grouped(connections),
         text("pipeline"),
-        grouped(configuration["key_maximum"].as_u64()?),
-        text("ratio"),
+        grouped(configuration["key_maximum"].as_u64()?.saturating_sub(skipped_keys)),
+        if has_custom_commands(stats) { "custom commands".into() } else { format!("SET:GET {}", text("ratio")) },
         sizes.into_iter().find(|sizes| !["", "null", "0-0"].contains(&sizes.as_str())).unwrap_or_default(),
     );
     Some(About { title, ..About::default() })
+}
+
+/// Without `--command`, the rows are always Sets, Gets and Waits.
+fn has_custom_commands(stats: &Value) -> bool {
+    stats.get("Waits").is_none()
 }
 
 /// Checks the rate with Little's law. memtier_benchmark drops fractions of seconds when it averages its clients' start
@@ -238,7 +245,7 @@ fn has_error_replies(configuration: &Value, stats: &Value) -> bool {
     };
     let exceeds = |name: &str, bytes: f64| reply_bytes(&stats[name]).is_some_and(|[least, _]| least > bytes * 1.001);
     let is_set = |value: &Value| value.as_f64().is_some_and(|number| number > 0.0);
-    if stats.get("Waits").is_none() {
+    if has_custom_commands(stats) {
         // Custom commands can have any reply. GET of a 27-byte value happens to have one of this size.
         let rows = stats.as_object().into_iter().flatten().filter(|(name, _)| *name != "Totals");
         let sizes: Vec<[f64; 2]> = rows.filter_map(|(_, row)| reply_bytes(row)).collect();
@@ -323,6 +330,20 @@ mod tests {
             assert_eq!((p50_us, p90_us, p99_us, p999_us), (400.0, 2000.0, 2000.0, 9000.0));
             let title = report.about.unwrap().title;
             assert!(title.contains("100 connections, pipeline 16") && !title.contains("secret"), "{title}");
+        }
+    }
+
+    #[test]
+    fn the_description_has_only_settings_that_applied() {
+        for (old, new, expected) in [
+            ("\"port\"", "\"unix socket\": \"a.sock\", \"port\"", "a.sock (redis)"),
+            ("\"port\"", "\"unix socket\": \"(null)\", \"port\"", "127.0.0.1:6379 (redis)"),
+            ("\"port\"", "\"key_minimum\": 99901, \"port\"", "\n100 keys"),
+            ("\"Totals\"", "\"Waits\": {}, \"Totals\"", "100,000 keys, SET:GET 1:10,"),
+            ("\"Totals\"", "\"Pings\": {}, \"Totals\"", "100,000 keys, custom commands,"),
+        ] {
+            let title = report(&file("ALL STATS", "").replace(old, new)).unwrap().about.unwrap().title;
+            assert!(title.contains(expected), "{title}");
         }
     }
 
