@@ -138,8 +138,9 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])], sou
         Results::Curve(_) => None,
         Results::Compare(_) | Results::Sweep(_) | Results::Replay(_) | Results::Cluster(_) | Results::Origin(_) => None,
     });
-    // A single point cannot form a line; this happens if all requests were due at once.
-    let lines = lines.filter(|line| line.points.len() > 1).collect();
+    // A single point cannot form a line. Its run stays in the legend, so that each run has one color in all charts.
+    let mut lines: Vec<Line> = lines.collect();
+    lines.iter_mut().filter(|line| line.points.len() == 1).for_each(|line| line.points.clear());
     let x = Axis::new("time", Unit::Seconds, false);
     let y = Axis { from_zero: true, ..Axis::new("requests per second", Unit::Count, false) };
     section.charts.push(titled("Throughput", Chart::Lines { x, y, lines, is_ordered: false }));

@@ -444,6 +444,17 @@ fn memtier_has_a_row_per_command_and_charts_over_time() {
 }
 
 #[test]
+fn a_run_without_a_throughput_line_keeps_its_color() {
+    let untimed = read("a", &memtier(1, 1..=100).replace("Time-Serie", "other"));
+    let page = page(None, &untimed.into_iter().chain(read("b", &memtier(1, 1..=100))).collect::<Vec<_>>());
+    let Chart::Lines { lines, .. } = &page.charts().find(|it| it.title == "Throughput").unwrap().chart else {
+        panic!()
+    };
+    let drawn: Vec<(&str, bool)> = lines.iter().map(|line| (&line.name[..], !line.points.is_empty())).collect();
+    assert_eq!(drawn, [("a", false), ("b", true)]);
+}
+
+#[test]
 fn of_two_runs_the_differences_are_marked() {
     let sources =
         [source("before", Results::Load(Box::new(load(50)))), source("after", Results::Load(Box::new(load(100))))];
