@@ -76,7 +76,7 @@ pub struct Curve {
 /// Parses either format; `None` if the text is neither.
 ///
 /// # Errors
-/// A line is invalid, a log has no samples, or the text exceeds the limits.
+/// A line is invalid, or the text has no samples or exceeds the limits.
 pub fn read(text: &str, told: Option<TimeUnit>) -> Result<Option<Latencies>, String> {
     if text.trim_start().starts_with('{') {
         return Ok(None);
@@ -186,6 +186,13 @@ pub mod tests {
             let error = read(&C_TABLE.replace("1.371     0.500000", row), None).unwrap_err();
             assert!(error.starts_with("line 4 is not a row"), "{row}: {error}");
         }
+    }
+
+    #[test]
+    fn a_table_without_requests_has_no_latency_of_zero() {
+        let empty = "Value Percentile TotalCount 1/(1-Percentile)\n0.000 1.000000 0 inf\n#[Mean = -nan]\n";
+        assert!(read(empty, None).unwrap_err().contains("without a latency"));
+        check(&format!("{empty}{C_TABLE}"), None, 1371.0, Some(TimeUnit::Ms));
     }
 
     #[test]

@@ -9,7 +9,7 @@ const ROWS_MAX: usize = 1_000_000;
 /// All tables of the text; none if it has no row.
 ///
 /// # Errors
-/// A table has an invalid row, or the text exceeds the limits.
+/// A table has an invalid row, no table has a request, or the text exceeds the limits.
 pub fn read(text: &str, unit_us: f64) -> Result<Vec<Curve>, String> {
     let mut tables: Vec<Curve> = Vec::new();
     let (mut table, mut is_uncorrected, mut row_count) = (None::<Curve>, false, 0);
@@ -41,6 +41,12 @@ pub fn read(text: &str, unit_us: f64) -> Result<Vec<Curve>, String> {
         }
     }
     tables.extend(table.filter(|table| !table.points.is_empty()));
+    // Without requests, the C library prints one row of zeros.
+    let is_empty = |table: &Curve| table.details.requests == 0 && table.points == [(1.0, 0.0)];
+    if !tables.is_empty() && tables.iter().all(is_empty) {
+        return Err("is a percentile table without a latency: the run that wrote it answered nothing".into());
+    }
+    tables.retain(|table| !is_empty(table));
     Ok(tables)
 }
 
