@@ -147,15 +147,17 @@ pub fn run<A: Into<OsString>>(arguments: impl IntoIterator<Item = A>) -> std::io
 
 /// Exits if the command line is invalid. For a load with flags of memtier_benchmark, it names their replacements.
 fn parse(arguments: &[OsString]) -> Cli {
+    const USAGE_STATUS: i32 = 2;
     Cli::try_parse_from(arguments).unwrap_or_else(|error| {
         let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
         let is_load = words.first().is_some_and(|name| name == "load" || name == "sweep");
         let hints = if is_load { load::memtier_flags::hints(&words) } else { Vec::new() };
-        if hints.is_empty() || !error.use_stderr() {
-            let _ = error.print();
+        if hints.is_empty() || words.iter().any(|word| word == "--help") && !error.use_stderr() {
+            error.exit();
         }
         hints.iter().for_each(|hint| harness::print::stderr(format_args!("pinion-bench: {hint}")));
-        std::process::exit(error.exit_code())
+        // `-h HOST` parses as a request for help, but must not look like a successful run.
+        std::process::exit(USAGE_STATUS)
     })
 }
 

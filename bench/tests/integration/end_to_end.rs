@@ -318,6 +318,14 @@ fn all_refused_flags_of_memtier_are_named_at_once() {
 }
 
 #[test]
+fn a_host_after_the_help_flag_is_an_error() {
+    for (flags, status) in [(&["-h", "localhost"][..], 2), (&["-h"], 0), (&["--help", "--randomize"], 0)] {
+        let output = load("1", flags);
+        assert_eq!((output.status.code(), output.stdout.is_empty()), (Some(status), status != 0), "{flags:?}");
+    }
+}
+
+#[test]
 fn a_load_can_use_tls_and_a_uri() {
     let authority = testkit::Authority::default();
     let files = authority.issue("both");
