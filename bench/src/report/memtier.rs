@@ -44,6 +44,11 @@ pub fn repaired(text: &str) -> Option<String> {
     is_ours.then(|| ["nan", "-nan", "inf", "-inf"].iter().fold(text.to_owned(), replace))
 }
 
+/// Whether an incomplete file ends before the results, as after a refused password.
+pub fn has_no_results(text: &str) -> bool {
+    text.contains("\"key_pattern\"") && !text.contains("\"Totals\"")
+}
+
 /// Marks the faults of an imported run as unknown. Older versions of `report` saved such runs without the mark.
 pub fn marked(mut report: LoadReport) -> LoadReport {
     report.are_faults_unknown |=

@@ -181,6 +181,9 @@ fn parse(text: &str) -> Result<Vec<Source>, String> {
     let repaired = memtier::repaired(text);
     let text = repaired.as_deref().unwrap_or(text);
     let value: Value = serde_json::from_str(text).map_err(|error| match error.classify() {
+        Category::Eof if memtier::has_no_results(text) => {
+            "has memtier_benchmark's settings but no results: look for an error in its output, and run it again".into()
+        }
         Category::Eof => format!("is truncated at line {}: run or copy it again", error.line()),
         Category::Syntax | Category::Data | Category::Io => format!("is not JSON: {error}; {EXPECTED}"),
     })?;
@@ -250,6 +253,7 @@ mod tests {
             ("hello", "neither JSON nor"),
             ("Value Percentile", "neither JSON nor"),
             ("{\n\"requests\": 1,\n", "is truncated at line"),
+            ("{\"configuration\":{\"key_pattern\": \"R:R\"},", "settings but no results"),
             ("{\"requests\": x}", "is not JSON"),
             ("{}", "another program"),
             ("[]", "another program"),
