@@ -25,8 +25,8 @@ pub enum Caveat {
     Faults,
     /// memtier_benchmark's replies have the size of errors.
     UncountedErrors,
-    /// memtier_benchmark's rate is more than its connections can reach at its mean latency.
-    ImpossibleRate,
+    /// memtier_benchmark's rate contradicts its latencies or its seconds.
+    Mistimed,
     /// Merged load generators did not run at the same time.
     NotConcurrent,
     /// Open loop: send lag makes up most of the median or p99 latency.
@@ -44,7 +44,7 @@ impl Caveat {
         Caveat::NoReplies,
         Caveat::Faults,
         Caveat::UncountedErrors,
-        Caveat::ImpossibleRate,
+        Caveat::Mistimed,
         Caveat::NotConcurrent,
         Caveat::LoadWasLate,
         Caveat::LoadWasBusy,
@@ -67,7 +67,7 @@ impl Caveat {
         match self {
             Caveat::NoReplies => "no request was answered",
             Caveat::Faults | Caveat::UncountedErrors => "requests failed",
-            Caveat::ImpossibleRate => "the rate is too high",
+            Caveat::Mistimed => "the rate is wrong",
             Caveat::NotConcurrent => "the runs were not simultaneous",
             Caveat::LoadWasLate | Caveat::LoadWasBusy => "the load was the limit",
             Caveat::ReadsMissed => "nearly all reads missed",
@@ -84,9 +84,8 @@ impl Caveat {
                 "requests failed: replies have the size of errors such as NOAUTH or OOM, which memtier_benchmark \
                  counts as successes; its output has the messages"
             }
-            Caveat::ImpossibleRate => {
-                "the rate is too high for these connections and latencies, because memtier_benchmark mistimed the \
-                 run: repeat it with a longer duration"
+            Caveat::Mistimed => {
+                "the rate is wrong, because memtier_benchmark mistimed the run: repeat it with a longer duration"
             }
             Caveat::NotConcurrent => {
                 "the runs were not simultaneous, so the sum of their rates is too high: start them together, with the \
@@ -135,7 +134,7 @@ impl LoadReport {
         match caveat {
             Caveat::NoReplies => self.requests == 0,
             Caveat::Faults => self.faults() > 0 || !self.errors.is_empty(),
-            Caveat::UncountedErrors | Caveat::ImpossibleRate | Caveat::NotConcurrent => false,
+            Caveat::UncountedErrors | Caveat::Mistimed | Caveat::NotConcurrent => false,
             Caveat::LoadWasLate => was_late,
             Caveat::TailWasLate => !was_late && is_late(self.lag_p999_us, latency.p999_us),
             Caveat::LoadWasBusy => {

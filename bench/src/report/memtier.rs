@@ -25,8 +25,8 @@ const REQUIRED: [&str; 6] = ["Count", "Ops/sec", "Hits/sec", "Misses/sec", "Aver
 const LAST_SECOND_RATIO_MAX: u64 = 10;
 /// The most that the resolution of memtier_benchmark's histograms adds to a short latency.
 const RESOLUTION_US: f64 = 8.0;
-/// A rate is impossible if it needs this many times the requests that can be in flight.
-const IN_FLIGHT_RATIO_MAX: f64 = 1.1;
+/// A run is mistimed if its rate or duration exceeds what is possible by this factor.
+const EXCESS_MAX: f64 = 1.1;
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// The key prefix of results that average several runs; the number of runs follows.
@@ -182,8 +182,9 @@ fn load(file: &Value, stats: &Value, latency: Latency) -> LoadReport {
     // An error reply to a GET counts as a miss.
     let count = |name: &str| if has_errors { 0 } else { (number(name) * seconds) as u64 };
     let broken = totals["Connection Errors"].as_u64();
-    let is_mistimed = is_rate_impossible(&file["configuration"], totals, latency.mean_us);
-    let caveats = [has_errors.then_some(Caveat::UncountedErrors), is_mistimed.then_some(Caveat::ImpossibleRate)];
+    let is_mistimed =
+        is_rate_impossible(&file["configuration"], totals, latency.mean_us) || is_duration_impossible(stats, timed_s);
+    let caveats = [has_errors.then_some(Caveat::UncountedErrors), is_mistimed.then_some(Caveat::Mistimed)];
     LoadReport {
         requests,
         seconds,
@@ -232,13 +233,21 @@ fn has_custom_commands(stats: &Value) -> bool {
 }
 
 /// Checks the rate with Little's law. memtier_benchmark drops fractions of seconds when it averages its clients' start
-/// and end times, so it can divide by a duration that is a second or more too short.
+/// and end times, so it can divide by a duration that is about a second too short or too long.
 fn is_rate_impossible(configuration: &Value, totals: &Value, mean_us: f64) -> bool {
     let in_flight_max: Option<f64> =
         ["threads", "clients", "pipeline"].into_iter().map(|name| configuration[name].as_f64()).product();
     let in_flight = totals["Ops/sec"].as_f64().unwrap_or(0.0) * (mean_us - RESOLUTION_US) / 1e6;
     // In cluster mode, each client has a pipeline per node, and the file does not count the nodes.
-    totals.get("MOVED/sec").is_none() && in_flight_max.is_some_and(|max| in_flight > IN_FLIGHT_RATIO_MAX * max)
+    totals.get("MOVED/sec").is_none() && in_flight_max.is_some_and(|max| in_flight > EXCESS_MAX * max)
+}
+
+/// Checks the duration against the second of the last reply. An interrupted run may have waited for replies since.
+fn is_duration_impossible(stats: &Value, timed_s: f64) -> bool {
+    let seconds = stats["Totals"]["Time-Serie"].as_object().into_iter().flatten();
+    let last = seconds.filter_map(|(second, _)| second.parse::<u32>().ok()).max();
+    let is_too_long = last.is_some_and(|last| timed_s > EXCESS_MAX * (f64::from(last) + 1.0));
+    timed_s < 0.0 || is_too_long && stats["Runtime"]["Interrupted"] != "true"
 }
 
 /// Infers error replies, which the file does not count, from the bytes received. False proves nothing.
@@ -423,13 +432,23 @@ mod tests {
     #[test]
     fn a_rate_that_the_connections_cannot_reach_is_marked() {
         // 1,600 requests in flight for 0.5 ms each allow 3.2 million per second.
-        for (rate, more, expected) in [
-            ("3200000", "", &[][..]),
-            ("4000000", "", &[Caveat::ImpossibleRate]),
-            ("4000000", "\"MOVED/sec\": 0,", &[]),
-        ] {
+        for (rate, more, expected) in
+            [("3200000", "", &[][..]), ("4000000", "", &[Caveat::Mistimed]), ("4000000", "\"MOVED/sec\": 0,", &[])]
+        {
             let report = report(&file("ALL STATS", more).replace("1000.0", rate)).unwrap();
             assert_eq!(report.caveats(), expected, "{rate} {more}");
+        }
+    }
+
+    #[test]
+    fn a_duration_that_contradicts_the_seconds_is_marked() {
+        let text = file("ALL STATS", r#""Time-Serie": { "0": {}, "1": {} },"#);
+        for (ms, interrupted, expected) in
+            [(2020, false, false), (2600, false, true), (2600, true, false), (-400, false, true)]
+        {
+            let runtime = format!(r#""Runtime": {{ "Total duration": {ms}, "Interrupted": "{interrupted}" }}"#);
+            let report = report(&text.replace("\"Totals\"", &format!("{runtime}, \"Totals\""))).unwrap();
+            assert_eq!(report.caveats().contains(&Caveat::Mistimed), expected, "{runtime}");
         }
     }
 
