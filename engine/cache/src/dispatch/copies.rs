@@ -65,10 +65,10 @@ impl Cache {
                 reply.memcache_value(key.bytes, flags, None, value);
                 if !prepared.is_part {
                     reply.raw(memcache::END);
+                    self.timing.note_memcache();
                 }
                 self.memcache.counters.get_commands += 1;
                 self.memcache.counters.get_hits += 1;
-                self.timing.note_memcache();
             }
             copies::Lookup::Hit(value, _) => {
                 reply.bulk(value);

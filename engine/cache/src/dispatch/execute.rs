@@ -162,7 +162,12 @@ fn run_memcache_here(
     {
         return outcome;
     }
-    cache.timing.note_memcache();
+    // A part is not counted, because `owners::fan_out_memcache` has counted its request.
+    if prepared.is_part {
+        cache.timing.note_gap()
+    } else {
+        cache.timing.note_memcache()
+    }
     if cache.shards.observers.is_recorded() {
         cache.begin_group(client, verb.events());
     }

@@ -60,6 +60,13 @@ fn response_times_count_each_request_once_and_include_the_wait_for_a_stalled_cor
 }
 
 #[test]
+fn a_memcached_get_of_keys_on_several_cores_is_one_request() {
+    let (server, port) = start_with(&["--threads", "4"]);
+    exchange(&mut server.connect_memcached(), b"get a b c d e f g h\r\n", b"END\r\n");
+    assert_eq!(value(&get(port, "/metrics"), "pinion_memcached_requests_total"), 1.0);
+}
+
+#[test]
 fn a_scrape_reports_the_commands_served() {
     let (server, port) = start();
     let mut client = server.client();
