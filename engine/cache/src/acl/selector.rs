@@ -1,6 +1,6 @@
 //! A selector: one set of commands, keys, channels and databases. A request must fit a single selector.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::acl::pattern::Pattern;
 use crate::spec::{COMMAND_COUNT, Command, absent, category};
@@ -73,6 +73,18 @@ impl Selector {
             _ => return Err(SYNTAX),
         }
         Ok(())
+    }
+
+    /// Merges the patterns that `apply` has added twice. Searching for each as it is added would take quadratic time.
+    pub(super) fn merge_patterns(&mut self) {
+        let mut granted = BTreeMap::<&str, u8>::new();
+        self.keys.iter().for_each(|(access, pattern)| *granted.entry(pattern.text()).or_default() |= access);
+        if granted.len() < self.keys.len() {
+            let first = |(_, pattern): &(u8, Pattern)| Some((granted.remove(pattern.text())?, pattern.clone()));
+            self.keys = self.keys.iter().filter_map(first).collect();
+        }
+        let mut seen = BTreeSet::new();
+        self.channels = self.channels.iter().filter(|pattern| seen.insert(pattern.text())).cloned().collect();
     }
 
     /// True if it allows `command` with any arguments.
@@ -162,7 +174,7 @@ impl Selector {
         if access == 0 {
             return Err(SYNTAX);
         }
-        match self.keys.iter_mut().find(|(_, pattern)| pattern.text() == text) {
+        match (text == "*").then(|| self.keys.iter_mut().find(|(_, pattern)| pattern.text() == text)).flatten() {
             Some((granted, _)) => *granted |= access,
             None => self.keys.push((access, Pattern::new(text))),
         }
@@ -176,9 +188,7 @@ impl Selector {
         if self.has_all_channels {
             return Err(AFTER_ALL_CHANNELS);
         }
-        if self.channels.iter().all(|pattern| pattern.text() != text) {
-            self.channels.push(Pattern::new(text));
-        }
+        self.channels.push(Pattern::new(text));
         Ok(())
     }
 

@@ -82,8 +82,17 @@ pub(crate) struct User {
     skips_sanitizing: bool,
     passwords: Vec<Hash>,
     is_restricted: bool,
-    /// The length of `line`.
-    pub(super) line_bytes: usize,
+    line: Line,
+}
+
+/// A user's rules, which have the hashes of its passwords.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Line(String);
+
+impl fmt::Debug for Line {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("***")
+    }
 }
 
 impl User {
@@ -100,7 +109,7 @@ impl User {
             skips_sanitizing: false,
             passwords: Vec::new(),
             is_restricted: true,
-            line_bytes: 0,
+            line: Line::default(),
         }
     }
 
@@ -198,7 +207,11 @@ impl User {
     }
 
     /// Its line in ACL LIST and in an ACL file.
-    pub fn line(&self) -> String {
+    pub fn line(&self) -> &str {
+        &self.line.0
+    }
+
+    fn rules_text(&self) -> String {
         let mut words = vec![format!("user {} {}", self.name, self.flags().join(" "))];
         words.extend(self.hashes().iter().map(|hash| format!("#{hash}")));
         words.push(self.root.text());
@@ -206,12 +219,13 @@ impl User {
         words.join(" ")
     }
 
-    fn compiled(mut self) -> User {
+    pub(super) fn compiled(mut self) -> User {
+        self.root.merge_patterns();
         self.is_restricted = !self.root.is_unrestricted();
         for command in Command::all() {
             self.shortcuts[command.index()] = Shortcut::of(&self.root, *command);
         }
-        self.line_bytes = self.line().len();
+        self.line = Line(self.rules_text());
         self
     }
 
@@ -260,6 +274,7 @@ impl User {
             }
             selector.apply(rule)?;
         }
+        selector.merge_patterns();
         self.selectors.push(selector);
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! A table of users, the edits that ACL commands make to it, and its form as the lines of an ACL file.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use rpds::RedBlackTreeMapSync;
 
 use crate::acl::selector::is_word;
 use crate::acl::user::{DEFAULT_USER, Hash, NODE_USER, RuleError, User};
@@ -20,9 +21,13 @@ pub struct LineError {
     pub reason: String,
 }
 
-/// Users by name.
+/// Users by name. A clone shares their memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Users(pub(super) BTreeMap<String, Arc<User>>);
+pub struct Users {
+    by_name: RedBlackTreeMapSync<String, Arc<User>>,
+    /// The length of all their lines.
+    text_bytes: usize,
+}
 
 /// A change of the users.
 #[derive(Clone, PartialEq, Eq)]
@@ -59,21 +64,22 @@ impl Users {
     /// # Errors
     /// The first invalid line.
     pub fn parse(text: &str, has_all_channels: bool) -> Result<Users, LineError> {
-        let (mut users, mut bytes) = (Users::default(), 0);
-        for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1..) {
+        let mut users = Users::default();
+        // If CR alone did not end a line, a comment would hide all users after it.
+        let lines = text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r'));
+        for (line, number) in lines.zip(1..) {
             let error = |reason: String| LineError { line: number, reason };
             if line.trim_ascii_start().starts_with('#') || line.trim_ascii().is_empty() {
                 continue;
             }
             let user = parse_line(line, 0, has_all_channels).map_err(error)?;
-            if users.0.contains_key(user.name()) {
+            if users.by_name.contains_key(user.name()) {
                 return Err(error(format!("Duplicate user '{}' found", user.name())));
             }
-            bytes += user.line_bytes + 1;
-            if bytes > TEXT_BYTES_MAX {
+            users.insert(user);
+            if users.text_bytes > TEXT_BYTES_MAX {
                 return Err(error(TOO_LARGE.to_owned()));
             }
-            users.insert(user);
         }
         Ok(users)
     }
@@ -94,7 +100,7 @@ impl Users {
 
     /// The line of each user in an ACL file, in the order of their names.
     pub fn lines(&self) -> Vec<String> {
-        self.0.values().map(|user| user.line()).collect()
+        self.iter().map(|user| user.line().to_owned()).collect()
     }
 
     /// Like `lines`, but without a default user that `requirepass` alone describes.
@@ -111,12 +117,12 @@ impl Users {
 
     /// True if the default user, once it exists, is on and may do everything.
     pub fn has_unrestricted_default(&self) -> bool {
-        self.0.get(DEFAULT_USER).is_none_or(|user| user.is_on() && !user.is_restricted())
+        self.default_user().is_none_or(|user| user.is_on() && !user.is_restricted())
     }
 
     /// True if a user that may not read all keys may run `command`, which names no keys.
     pub fn allow_despite_key_patterns(&self, command: Command) -> bool {
-        self.0.values().any(|user| user.is_on() && user.check(command, &[], 0).is_ok() && !user.may_read_prefix(b""))
+        self.iter().any(|user| user.is_on() && user.check(command, &[], 0).is_ok() && !user.may_read_prefix(b""))
     }
 
     /// True if the default user can log in with `password`.
@@ -125,12 +131,20 @@ impl Users {
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
-        self.0.get(str::from_utf8(name).ok()?)
+        self.by_name.get(str::from_utf8(name).ok()?)
+    }
+
+    pub(super) fn default_user(&self) -> Option<&Arc<User>> {
+        self.by_name.get(DEFAULT_USER)
+    }
+
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<User>> {
+        self.by_name.values()
     }
 
     /// The names, in order.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.by_name.keys().map(String::as_str)
     }
 
     /// The user that logs in with this name and password, if any.
@@ -141,7 +155,7 @@ impl Users {
     }
 
     pub(super) fn with_default_hash(mut self, passwords: &[Hash]) -> Users {
-        match self.0.get(DEFAULT_USER) {
+        match self.default_user() {
             None => self.insert(User::unrestricted(DEFAULT_USER).with_passwords(passwords)),
             Some(user) if user.is_nopass() && !passwords.is_empty() => {
                 self.insert(User::clone(user).with_passwords(passwords))
@@ -152,15 +166,23 @@ impl Users {
     }
 
     pub(super) fn following_hash(mut self, passwords: &[Hash]) -> Users {
-        let Some(user) = self.0.get(DEFAULT_USER).map(|user| User::clone(user)) else { return self };
+        let Some(user) = self.default_user().map(|user| User::clone(user)) else { return self };
         if user.clone().with_passwords(passwords) == user {
             self.insert(user.with_passwords(&[]));
         }
         self
     }
 
-    pub(super) fn insert(&mut self, user: User) {
-        self.0.insert(user.name().to_owned(), Arc::new(user));
+    pub(super) fn insert(&mut self, user: impl Into<Arc<User>>) {
+        let user = user.into();
+        self.remove(user.name());
+        self.text_bytes += user.line().len() + 1;
+        self.by_name.insert_mut(user.name().to_owned(), user);
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.text_bytes -= self.by_name.get(name).map_or(0, |user| user.line().len() + 1);
+        self.by_name.remove_mut(name);
     }
 
     /// These users after `edit`, and how many it has deleted. New users get `serial`. The error is an error reply.
@@ -172,8 +194,8 @@ impl Users {
                     return Err(format!("ERR {TOO_LARGE}"));
                 }
                 let name = check_name(name).map_err(|why| format!("ERR {why}"))?;
-                let user =
-                    self.0.get(name).map_or_else(|| User::new(name, serial, *has_all_channels), |it| User::clone(it));
+                let old = self.by_name.get(name);
+                let user = old.map_or_else(|| User::new(name, serial, *has_all_channels), |it| User::clone(it));
                 let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
                 users.insert(user.with_rules(&rules, *has_all_channels).map_err(setuser_error)?);
             }
@@ -181,17 +203,18 @@ impl Users {
                 return Err("ERR The 'default' user cannot be removed".to_owned());
             }
             UserEdit::Delete(names) => {
-                names.iter().filter_map(|name| str::from_utf8(name).ok()).for_each(|name| _ = users.0.remove(name));
+                names.iter().filter_map(|name| str::from_utf8(name).ok()).for_each(|name| users.remove(name));
             }
             UserEdit::Replace(loaded) => {
-                users = loaded.clone();
-                for (name, user) in &mut users.0 {
-                    Arc::make_mut(user).serial = self.0.get(name).map_or(serial, |old| old.serial);
+                users = Users::default();
+                for mut user in loaded.iter().map(|user| User::clone(user)) {
+                    user.serial = self.by_name.get(user.name()).map_or(serial, |old| old.serial);
+                    users.insert(user);
                 }
             }
         }
-        let deleted = self.0.len().saturating_sub(users.0.len());
-        let is_too_large = users.0.values().map(|user| user.line_bytes + 1).sum::<usize>() > TEXT_BYTES_MAX;
+        let deleted = self.by_name.size().saturating_sub(users.by_name.size());
+        let is_too_large = users.text_bytes > TEXT_BYTES_MAX;
         if is_too_large && deleted == 0 { Err(format!("ERR {TOO_LARGE}")) } else { Ok((users, deleted)) }
     }
 }

@@ -4,6 +4,7 @@ mod channels;
 mod lagging;
 mod message;
 mod monitors;
+mod prefixes;
 mod table;
 mod tracking;
 

@@ -12,7 +12,7 @@
 //! - CLIENT TRACKING replies only after every core has applied it.
 //! - Spurious invalidations are allowed, missing ones are not. An eviction invalidates, even if the SSD keeps the item.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,26 +21,30 @@ use keyspace::{CoreId, CoreSet, QueuedInvalidation};
 use protocol::{Reply, Version};
 
 use crate::pubsub::Pushed;
+use crate::pubsub::prefixes::Prefixes;
 use crate::session::{ClientIndex, ClientTracking, Clients, TrackingMode, mode};
 
 /// What the clients of a core track.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct TrackedKeys {
     /// Keys that they read.
     reads: bool,
     /// Keys with these prefixes.
-    prefixes: Vec<Bytes>,
+    prefixes: Prefixes,
 }
 
 /// The client tracking state of one core.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingState {
     /// Clients of this core with tracking on.
-    clients: Vec<ClientIndex>,
+    clients: BTreeSet<ClientIndex>,
     /// Number of those clients that track the keys they read.
     reader_count: usize,
-    /// Number of clients per tracked prefix.
-    prefixes: BTreeMap<Bytes, usize>,
+    /// The prefixes that they track, and each of them with each of its clients.
+    prefixes: Prefixes,
+    subscriptions: BTreeSet<(Bytes, ClientIndex)>,
+    /// `prefixes` has changed since it was last announced.
+    has_new_prefixes: bool,
     /// What each core tracks, including this one. Cores that track nothing are omitted.
     tracked: Vec<(CoreId, Arc<TrackedKeys>)>,
     /// The number of the last flush that each core has reported.
@@ -57,7 +61,7 @@ impl TrackingState {
 
     /// Number of distinct prefixes tracked on all cores.
     pub fn prefix_count(&self) -> usize {
-        let mut prefixes: Vec<&Bytes> = self.tracked.iter().flat_map(|(_, keys)| &keys.prefixes).collect();
+        let mut prefixes: Vec<&Bytes> = self.tracked.iter().flat_map(|(_, keys)| keys.prefixes.iter()).collect();
         prefixes.sort_unstable();
         prefixes.dedup();
         prefixes.len()
@@ -73,33 +77,38 @@ impl TrackingState {
         self.tracked.iter().any(|(_, keys)| !keys.prefixes.is_empty())
     }
 
-    fn count(&mut self, tracking: &ClientTracking) {
-        self.reader_count += usize::from(tracking.scope != TrackingMode::Broadcast);
-        tracking.prefixes.iter().for_each(|prefix| *self.prefixes.entry(prefix.clone()).or_default() += 1);
+    fn clients_of(&self, prefix: &Bytes) -> impl Iterator<Item = ClientIndex> {
+        let [first, last] = [0, u32::MAX].map(|index| (prefix.clone(), ClientIndex(index)));
+        self.subscriptions.range(first..=last).map(|(_, client)| *client)
     }
 
-    fn uncount(&mut self, tracking: &ClientTracking) {
-        self.reader_count -= usize::from(tracking.scope != TrackingMode::Broadcast);
-        for prefix in &tracking.prefixes {
-            if let Some(count) = self.prefixes.get_mut(prefix) {
-                *count -= 1;
-            }
+    fn subscribe(&mut self, client: ClientIndex, prefix: &Bytes) {
+        if self.clients_of(prefix).next().is_none() {
+            self.prefixes.insert(prefix.clone());
+            self.has_new_prefixes = true;
         }
-        self.prefixes.retain(|_, count| *count > 0);
+        self.subscriptions.insert((prefix.clone(), client));
+    }
+
+    fn unsubscribe(&mut self, client: ClientIndex, prefix: &Bytes) {
+        if self.subscriptions.remove(&(prefix.clone(), client)) && self.clients_of(prefix).next().is_none() {
+            self.prefixes.remove(prefix);
+            self.has_new_prefixes = true;
+        }
     }
 
     pub fn set_tracked_by(&mut self, core: CoreId, keys: &Arc<TrackedKeys>) {
         self.tracked.retain(|(other, _)| *other != core);
-        if **keys != TrackedKeys::default() {
+        if keys.reads || !keys.prefixes.is_empty() {
             self.tracked.push((core, Arc::clone(keys)));
         }
     }
 
     /// What the clients of this core track; `None` if that has not changed since it was last announced.
-    pub fn changed_tracked_keys(&self, own: CoreId) -> Option<Arc<TrackedKeys>> {
-        let keys = TrackedKeys { reads: self.reader_count > 0, prefixes: self.prefixes.keys().cloned().collect() };
-        let known = self.tracked.iter().find(|(core, _)| *core == own).map(|(_, keys)| &**keys);
-        (known.unwrap_or(&TrackedKeys::default()) != &keys).then(|| Arc::new(keys))
+    pub fn changed_tracked_keys(&mut self, own: CoreId) -> Option<Arc<TrackedKeys>> {
+        let (reads, had_reads) = (self.reader_count > 0, self.tracked.iter().any(|it| it.0 == own && it.1.reads));
+        let has_changed = std::mem::take(&mut self.has_new_prefixes) || reads != had_reads;
+        has_changed.then(|| Arc::new(TrackedKeys { reads, prefixes: self.prefixes.clone() }))
     }
 
     /// Splits invalidations into one list for each core whose clients need them.
@@ -139,8 +148,7 @@ impl TrackingState {
     }
 
     fn cores_with_prefix_of(&self, key: &[u8]) -> CoreSet {
-        let has_prefix = |keys: &TrackedKeys| keys.prefixes.iter().any(|prefix| key.starts_with(prefix));
-        let tracked = self.tracked.iter().filter(|(_, keys)| has_prefix(keys));
+        let tracked = self.tracked.iter().filter(|(_, keys)| keys.prefixes.of(key).next().is_some());
         tracked.fold(CoreSet::default(), |cores, (core, _)| cores.with(*core))
     }
 
@@ -202,13 +210,18 @@ impl TrackingState {
         changed: &BTreeMap<Bytes, u64>,
         messages: &mut Vec<(ClientIndex, Invalidation)>,
     ) {
-        for &client in &self.clients {
-            let session = clients.get(client);
-            let Some(options) = &session.tracking else { continue };
-            let is_wanted = |by: u64| !options.is_noloop || by != session.id();
-            for prefix in &options.prefixes {
-                let wanted = changed.iter().filter(|(key, by)| key.starts_with(prefix) && is_wanted(**by));
-                let keys: Vec<Bytes> = wanted.map(|(key, _)| key.clone()).collect();
+        let mut by_prefix = BTreeMap::<Bytes, Vec<(&Bytes, u64)>>::new();
+        for (key, by) in changed {
+            for prefix in self.prefixes.of(key) {
+                by_prefix.entry(key.slice(..prefix.len())).or_default().push((key, *by));
+            }
+        }
+        for (prefix, changed) in &by_prefix {
+            for client in self.clients_of(prefix) {
+                let session = clients.get(client);
+                let is_noloop = session.tracking.as_ref().is_some_and(|options| options.is_noloop);
+                let wanted = changed.iter().filter(|(_, by)| !is_noloop || *by != session.id());
+                let keys = Vec::from_iter(wanted.map(|(key, _)| Bytes::clone(key)));
                 if !keys.is_empty() {
                     messages.push((client, Invalidation::Keys(keys)));
                 }
@@ -220,17 +233,14 @@ impl TrackingState {
         let session = clients.get_mut(client);
         session.set_mode(mode::TRACKING, tracking.is_some());
         let before = std::mem::replace(&mut session.tracking, tracking.map(Box::new));
-        if let Some(tracking) = &session.tracking {
-            self.count(tracking);
-        }
-        if let Some(before) = &before {
-            self.uncount(before);
-        }
-        match (&before, &clients.get(client).tracking) {
-            (None, Some(_)) => self.clients.push(client),
-            (Some(_), None) => self.clients.retain(|other| *other != client),
-            (None, None) | (Some(_), Some(_)) => {}
-        }
+        let both = [before.as_deref(), session.tracking.as_deref()];
+        let [was_reader, is_reader] = both.map(|it| it.is_some_and(|it| it.scope != TrackingMode::Broadcast));
+        self.reader_count = self.reader_count + usize::from(is_reader) - usize::from(was_reader);
+        let [old, new] = both.map(|it| it.map_or(&[][..], |it| &it.prefixes));
+        let kept = old.iter().zip(new).take_while(|(old, new)| old == new).count();
+        old[kept..].iter().for_each(|prefix| self.unsubscribe(client, prefix));
+        new[kept..].iter().for_each(|prefix| self.subscribe(client, prefix));
+        _ = if session.tracking.is_some() { self.clients.insert(client) } else { self.clients.remove(&client) };
         clients.recount(client);
     }
 }

@@ -42,9 +42,9 @@ pub(crate) struct ClientTracking {
 }
 
 impl ClientTracking {
-    /// Memory used, in bytes. A prefix also has entries in its core's map, and in the list that all cores share.
+    /// Memory used, in bytes. A prefix also has entries in its core's set, and in the one that all cores share.
     pub fn held_bytes(&self) -> usize {
-        const PREFIX_BYTES: usize = 192;
+        const PREFIX_BYTES: usize = 288;
         size_of::<ClientTracking>() + self.prefixes.iter().map(|prefix| PREFIX_BYTES + prefix.len()).sum::<usize>()
     }
 

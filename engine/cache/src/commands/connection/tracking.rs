@@ -162,12 +162,17 @@ fn check_prefixes(known: &[Bytes], given: &[Bytes]) -> Result<(), CommandError> 
              overlap."
         ))
     };
-    for (at, prefix) in given.iter().enumerate() {
-        if let Some(other) = known.iter().find(|other| overlaps(prefix, other)) {
+    // In sorted order, a prefix that overlaps with any other also overlaps with a neighbor.
+    let mut sorted = Vec::from_iter(given.iter().zip(0_usize..));
+    sorted.sort_unstable();
+    if let Some(&[one, other]) = sorted.array_windows().find(|[one, other]| overlaps(one.0, other.0)) {
+        let (first, second) = if one.1 < other.1 { (one.0, other.0) } else { (other.0, one.0) };
+        return Err(error(first, second, "another provided"));
+    }
+    for other in known {
+        let at = sorted.partition_point(|(prefix, _)| *prefix < other);
+        if let Some((prefix, _)) = sorted.iter().skip(at.saturating_sub(1)).take(2).find(|it| overlaps(it.0, other)) {
             return Err(error(prefix, other, "an existing"));
-        }
-        if let Some(other) = given[at + 1..].iter().find(|other| overlaps(prefix, other)) {
-            return Err(error(prefix, other, "another provided"));
         }
     }
     Ok(())
