@@ -86,7 +86,7 @@ fn item_count(report: &Report) -> u64 {
 }
 
 fn stat(reply: &mut Reply<'_>, name: &str, value: impl Display) {
-    reply.memcache_stat(name, &value.to_string());
+    reply.memcache_stat(name, &crate::text::field::rest(value).to_string());
 }
 
 fn general(cache: &Cache, report: &Report, reply: &mut Reply<'_>) {

@@ -545,10 +545,10 @@ let Session {
              obl={output_bytes} oll={output_values} omem={output_value_bytes} tot-mem={} events=r cmd={} user={} \
              redir={redirect} resp={} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}",
             self.id,
-            self.origin.address,
-            self.origin.local_address,
+            word(&self.origin.address),
+            word(&self.origin.local_address),
             self.origin.fd,
-            self.name,
+            word(&self.name),
             seconds_since(self.connected_us),
             seconds_since(self.active_us),
             self.flags(),
@@ -556,13 +556,13 @@ let Session {
             self.watches.len(),
             self.buffers.total_bytes + queued_bytes,
             self.last_command.map_or("NULL", Command::name),
-            self.user.name(),
+            word(self.user.name()),
             match self.version {
                 Version::Resp2 => 2,
                 Version::Resp3 => 3,
             },
-            self.library_name,
-            self.library_version,
+            word(&self.library_name),
+            word(&self.library_version),
             self.buffers.received_bytes,
             self.buffers.sent_bytes,
             self.commands.saturating_sub((self.waiting == Some(BlockedOn::Keys)).into()),
@@ -586,6 +586,11 @@ let Session {
         let flags: String = states.iter().filter(|(on, _)| *on).map(|(_, letter)| *letter).collect();
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
+}
+
+/// A value in a line of CLIENT LIST.
+fn word(value: impl std::fmt::Display) -> impl std::fmt::Display {
+    crate::text::field::until(&[' '], value)
 }
 
 /// All sessions of a core. The first is the proxy session, which has no connection.

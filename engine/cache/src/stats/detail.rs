@@ -64,8 +64,9 @@ impl Detail {
     /// Calls `each` with the output line of every prefix.
     pub fn for_each_line(&self, mut each: impl FnMut(&[u8])) {
         for (prefix, Counts { gets, hits, sets, deletes }) in &self.prefixes {
-            let counts = format!(" get {gets} hit {hits} set {sets} del {deletes}");
-            each(&[b"PREFIX ", &prefix[..], counts.as_bytes()].concat());
+            // A key of the binary protocol may have any bytes.
+            let prefix = crate::text::field::until(&[' '], String::from_utf8_lossy(prefix));
+            each(format!("PREFIX {prefix} get {gets} hit {hits} set {sets} del {deletes}").as_bytes());
         }
     }
 

@@ -32,7 +32,7 @@ struct Response {
 }
 
 /// A request with the flags 7, an expiry time of 100 s, a delta of 2 and an initial value of 5, as far as it has them.
-fn packet(opcode: u8, key: &str, value: &[u8], cas: u64) -> Vec<u8> {
+pub fn packet(opcode: u8, key: &str, value: &[u8], cas: u64) -> Vec<u8> {
     let expiry = 100_u32.to_be_bytes();
     let extras = match opcode {
         SET | ADD | REPLACE | SET_QUIET | ADD_QUIET => [7_u32.to_be_bytes(), expiry].concat(),

@@ -185,13 +185,7 @@ use fields;
 
 /// Writes one line. A value can come from a client or from another server, so its control characters are replaced.
 fn write_field(text: &mut String, name: &str, value: &dyn fmt::Display) -> fmt::Result {
-    let start = text.len();
-    write!(text, "{name}:{value}")?;
-    if text[start..].contains(char::is_control) {
-        let line = text.split_off(start).replace(char::is_control, " ");
-        text.push_str(&line);
-    }
-    text.write_str("\r\n")
+    write!(text, "{name}:{}\r\n", crate::text::field::rest(value))
 }
 
 fn server(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {

@@ -46,6 +46,7 @@ pub(super) fn replication(cache: &Cache, report: &Report, text: &mut String) -> 
     for (number, replica) in feed.replicas.iter().enumerate() {
         let lag = if replica.heard_ms == 0 { -1 } else { seconds_since(replica.heard_ms) as i64 };
         let ReplicaStats { host, port, state, offset, .. } = replica;
+        let host = crate::text::field::until(&[','], host);
         write!(text, "slave{number}:ip={host},port={port},state={state},offset={offset},lag={lag}\r\n")?;
     }
     let (id, offset) = match (&link.primary, feed.id.is_empty()) {
