@@ -175,6 +175,11 @@ pub fn help_or_version(args: &[OsString]) -> Result<Option<String>, SettingsErro
     }))
 }
 
+/// True for the name of a flag that is not a setting.
+pub(super) fn is_task(name: &str) -> bool {
+    [CHECK, OFFLINE, HEALTH, DRAFT, SAMPLE, VERSION, IMPORT, "config", "help"].contains(&name)
+}
+
 /// The value that all occurrences of a flag give together.
 fn combined(setting: &Setting, values: &[&str]) -> String {
     if !CUMULATIVE.contains(&setting.name) {

@@ -1,4 +1,4 @@
-//! The command lines of redis-server and memcached, as container and compose files have them.
+//! The flags of redis-server and memcached in Pinion's own command line, as a container's arguments have them.
 //!
 //! Redis's forms are rewritten to Pinion's. memcached's flags are refused with the name of their equivalent.
 
@@ -38,8 +38,6 @@ pub(super) fn translate(
 ) -> Result<(Vec<OsString>, Vec<String>), SettingsError> {
     let mut args = args.into_iter().peekable();
     let (mut kept, mut warnings) = (Vec::from_iter(args.next()), Vec::new());
-    // A compose file's command follows the image's entry point.
-    args.next_if(|arg| arg == "redis-server" || arg == "valkey-server");
     let is_value = |arg: &OsString| !arg.as_encoded_bytes().starts_with(b"--");
     while let Some(arg) = args.next() {
         let text = arg.to_str().unwrap_or_default();
@@ -101,10 +99,7 @@ mod tests {
     #[test]
     fn the_forms_of_redis_server_are_rewritten_and_memcached_gets_a_hint() {
         for (given, expected) in [
-            (
-                "redis-server|--appendonly yes|--save 60 1|--MAXMEMORY|1gb",
-                "--appendonly|yes|--save|60|1|--maxmemory|1gb",
-            ),
+            ("--appendonly yes|--save 60 1|--MAXMEMORY|1gb", "--appendonly|yes|--save|60|1|--maxmemory|1gb"),
             ("--save \"\"|--save|--requirepass 'a b'|--save", "--save||--save||--requirepass|a b|--save|"),
             (
                 "--requirepass|--port 1|--masterauth|-m|--requirepass=a b",

@@ -24,19 +24,32 @@ pub struct Files<'a> {
 
 /// A directive and its location.
 pub(super) struct Line {
-    /// File name and line number.
+    /// File name and line number; empty for a flag.
     pub location: String,
     /// The parsed line.
     pub directive: Directive,
 }
 
-/// The directives of the file at `path`, with includes expanded in place.
-pub(super) fn lines(path: &Path, files: &Files<'_>) -> Result<Vec<Line>, SettingsError> {
+/// The lines of the file at `path`, and those of the `flags` that follow it, with includes expanded in place.
+pub(super) fn lines(
+    path: Option<&Path>,
+    flags: Vec<Directive>,
+    files: &Files<'_>,
+) -> Result<[Vec<Line>; 2], SettingsError> {
     let mut reader = Reader { files, count: 0, dir: PathBuf::new(), lines: Vec::new() };
-    let refuse = |reason| InvalidValue::new(format!("the redis.conf {reason}"), "specify a readable file");
-    let content = reader.read(path).map_err(|reason| SettingsError::new(path.display().to_string(), refuse(reason)))?;
-    reader.take(path, &content)?;
-    Ok(reader.lines)
+    if let Some(path) = path {
+        let refuse = |reason| InvalidValue::new(format!("the redis.conf {reason}"), "specify a readable file");
+        let content = reader.read(path).map_err(|why| SettingsError::new(path.display().to_string(), refuse(why)))?;
+        reader.take(path, &content)?;
+    }
+    let of_file = std::mem::take(&mut reader.lines);
+    flags.into_iter().try_for_each(|directive| reader.add(Path::new(""), String::new(), directive))?;
+    Ok([of_file, reader.lines])
+}
+
+/// How a message names the directive `name` at a location.
+pub(super) fn place(location: &str, name: &str) -> String {
+    if location.is_empty() { format!("--{name}") } else { format!("{location}: {name}") }
 }
 
 struct Reader<'a> {
@@ -52,21 +65,20 @@ impl Reader<'_> {
         let location = |line: usize| format!("{}:{line}", path.display());
         let directives = redis_conf::directives(content)
             .map_err(|Malformed { line, invalid }| SettingsError::new(location(line), invalid))?;
-        for directive in directives {
-            let location = location(directive.line);
-            match (directive.name.as_str(), directive.args.as_slice()) {
-                ("include", [pattern]) => self.include(path, pattern, &location)?,
-                ("include", _) => {
-                    let invalid = InvalidValue::new("wrong number of arguments", "use one include line per file");
-                    return Err(SettingsError::new(format!("{location}: include"), invalid));
-                }
-                ("dir", [dir]) => {
-                    self.dir = dir.into();
-                    self.lines.push(Line { location, directive });
-                }
-                _ => self.lines.push(Line { location, directive }),
+        directives.into_iter().try_for_each(|directive| self.add(path, location(directive.line), directive))
+    }
+
+    fn add(&mut self, from: &Path, location: String, directive: Directive) -> Result<(), SettingsError> {
+        match (directive.name.as_str(), directive.args.as_slice()) {
+            ("include", [pattern]) => return self.include(from, pattern, &location),
+            ("include", _) => {
+                let invalid = InvalidValue::new("wrong number of arguments", "use one include line per file");
+                return Err(SettingsError::new(place(&location, "include"), invalid));
             }
+            ("dir", [dir]) => self.dir = dir.into(),
+            _ => {}
         }
+        self.lines.push(Line { location, directive });
         Ok(())
     }
 
@@ -77,7 +89,7 @@ impl Reader<'_> {
         let refuse = |path: &Path, reason| {
             let hint = "provide the file, or remove the line if it is not needed";
             let invalid = InvalidValue::new(format!("{} {reason}", path.display()), hint);
-            SettingsError::new(format!("{location}: include"), invalid)
+            SettingsError::new(place(location, "include"), invalid)
         };
         let mut candidates = vec![self.dir.join(pattern), pattern.into(), from.with_file_name(pattern)];
         candidates.dedup();
@@ -131,9 +143,9 @@ mod tests {
             let directory = pattern.strip_suffix("*.conf").expect("the one pattern of these tests");
             files.iter().filter(|(name, _)| name.starts_with(directory)).map(|(name, _)| PathBuf::from(name)).collect()
         };
-        let lines = lines(Path::new("/etc/redis.conf"), &Files { read: &read, matching: &matching });
+        let lines = lines(Some(Path::new("/etc/redis.conf")), Vec::new(), &Files { read: &read, matching: &matching });
         let lines = lines.map_err(|error| error.to_string());
-        let found = lines.as_ref().map(|lines| {
+        let found = lines.as_ref().map(|[lines, _]| {
             lines.iter().map(|line| (line.location.as_str(), line.directive.name.as_str())).collect::<Vec<_>>()
         });
         assert_eq!(found.as_deref().map_err(|error| error.as_str()), expected);

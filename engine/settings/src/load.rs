@@ -4,10 +4,14 @@
 use super::command_line::{CommandLine, Task};
 use super::environment::{Environment, EnvironmentSecrets};
 use super::host::HostLimits;
+use super::redis_command::{self, RedisCommand};
+use super::redis_conf::Directive;
 use super::table::Setting;
-use super::{Files, InvalidValue, Secret, Settings, SettingsError, access, file, import, plan, users};
+use super::{
+    Files, InvalidValue, Secret, Settings, SettingsError, access, file, foreign_flags, import, password_file, plan,
+    users,
+};
 use cache::Users;
-use cache::config::PASSWORD_BYTES_MAX;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,9 +20,6 @@ use std::path::{Path, PathBuf};
 
 /// Maximum size of a config file, far more than every setting with a page of comments needs.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
-
-/// The read and write permission bits for "others".
-const MODE_OTHERS_RW: u32 = 0o006;
 
 /// The content of a file. It does not implement Debug, since it may contain a password.
 pub struct FileText {
@@ -81,6 +82,49 @@ pub struct Loaded {
     pub from_variables: EnvironmentSecrets,
     /// The names of the settings that were given, in any way.
     pub given: Vec<&'static str>,
+    /// How the server was started.
+    pub invocation: Invocation,
+}
+
+impl Loaded {
+    /// Replaces the users with those that `aclfile` has now.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has an invalid line.
+    pub fn reread_acl_file(&mut self) -> Result<(), SettingsError> {
+        let Some(path) = &self.settings.aclfile else { return Ok(()) };
+        self.users = users::read_acl_file(path, &self.settings, &read_file)?;
+        Ok(())
+    }
+}
+
+/// The arguments and the environment of a process. `Debug` output hides them.
+#[derive(Clone, Default)]
+pub struct Invocation {
+    args: Vec<OsString>,
+    environment: Environment,
+}
+
+impl Invocation {
+    /// Fails if the same command would accept the config file at `path` as it is, but not with this content.
+    pub(super) fn check(&self, path: &Path, content: &[u8], host: &HostLimits) -> Result<(), SettingsError> {
+        let start = |content: Option<&[u8]>| {
+            let read = |named: &Path| match content.filter(|_| std::path::absolute(named).is_ok_and(|it| it == path)) {
+                Some(content) => Ok(FileText { text: String::from_utf8_lossy(content).into_owned(), mode: 0 }),
+                // A pipe can be read only once, and may block.
+                None if !named.is_file() => Err(io::ErrorKind::NotFound.into()),
+                None => read_file(named),
+            };
+            load(self.args.clone(), &self.environment, &read, host).map(drop)
+        };
+        start(Some(content)).or_else(|error| start(None).map_or(Ok(()), |()| Err(error)))
+    }
+}
+
+impl std::fmt::Debug for Invocation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Invocation")
+    }
 }
 
 /// Loads the settings from the process's arguments, program name first. Files are read through `read_file`.
@@ -92,7 +136,11 @@ pub fn load(
     read_file: ReadFile<'_>,
     host: &HostLimits,
 ) -> Result<Startup, SettingsError> {
-    let (args, mut ignored) = super::foreign_flags::translate(args)?;
+    let invocation = Invocation { args: args.into_iter().collect(), environment: environment.clone() };
+    let ((args, mut ignored), directives) = match redis_command::split(&invocation.args)? {
+        Some(RedisCommand { args, directives }) => ((args, Vec::new()), Some(directives)),
+        None => (foreign_flags::translate(invocation.args.clone())?, None),
+    };
     let (task, path, flag_before_file, flags) = match CommandLine::parse(args)? {
         CommandLine::Print(text) => return Ok(Startup::Print(text)),
         CommandLine::Import(path) => return Ok(Startup::Import(path)),
@@ -100,17 +148,23 @@ pub fn load(
         CommandLine::Start { task, file, flag_before_file, values } => (task, file, flag_before_file, values),
     };
     let path = path.or_else(|| environment.config_file());
-    let read = |path| config_file(path, flag_before_file.map(|flag| flag.name), environment, read_file);
-    let ConfigFile { mut entries, origins, mut warnings } = path.as_deref().map(read).transpose()?.unwrap_or_default();
+    let content = path.as_deref().map(|path| config_content(path, flag_before_file.map(|flag| flag.name), read_file));
+    let file = path.as_deref().zip(content.transpose()?);
+    let ConfigFile { mut entries, of_flags, origins, mut warnings, lacks_redis_defaults } =
+        config_file(file, directives, environment, read_file)?;
     warnings.append(&mut ignored);
     let variables = environment.entries(read_file, &mut warnings)?;
-    let defaults = environment.defaults(read_file, &mut warnings)?;
+    let mut defaults = environment.defaults(read_file, &mut warnings)?;
     let from_variables = EnvironmentSecrets::new(environment, defaults.iter().chain(&variables), &entries);
     warnings.extend(save_warning(&flags, &entries));
     let of_flag =
         |(setting, text): (&'static Setting, _)| file::Entry { setting, location: format!("--{}", setting.name), text };
-    entries.extend(variables.into_iter().chain(flags.into_iter().map(of_flag)));
+    entries.extend(variables.into_iter().chain(of_flags).chain(flags.into_iter().map(of_flag)));
     let planned_nodes = apply_plan(&mut entries, read_file, &mut warnings)?;
+    if lacks_redis_defaults {
+        let given = Vec::from_iter(defaults.iter().chain(&entries).map(|entry| entry.setting.name));
+        defaults.extend(redis_command::defaults(&given, &mut warnings));
+    }
     let (mut requested, mut locations, default_count) = (Settings::default(), Vec::new(), defaults.len());
     for entry in defaults.into_iter().chain(entries) {
         put(&mut requested, entry, &mut locations)?;
@@ -149,12 +203,17 @@ pub fn load(
         cluster_password,
         from_variables,
         given,
+        invocation,
     });
-    Ok(match task {
+    Ok(startup(task, loaded))
+}
+
+fn startup(task: Task, loaded: Box<Loaded>) -> Startup {
+    match task {
         Task::Run => Startup::Run(loaded),
         Task::HealthCheck => Startup::HealthCheck(Box::new(loaded.settings)),
         Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
-    })
+    }
 }
 
 /// Redis adds the flag's save points to those of the file.
@@ -165,28 +224,38 @@ fn save_warning(flags: &[(&'static Setting, String)], entries: &[file::Entry]) -
     differs.then(|| "--save replaces the save points of the configuration file".to_owned())
 }
 
-#[derive(Default)]
 struct ConfigFile {
     entries: Vec<file::Entry>,
+    of_flags: Vec<file::Entry>,
     origins: Vec<origin::Template>,
     warnings: Vec<String>,
+    /// This is a `redis-server` command line whose file, if any, has no settings.
+    lacks_redis_defaults: bool,
 }
 
-/// Parses the config file, which is in TOML or in the format of redis.conf.
+/// Parses the config file, which is in TOML or in the format of redis.conf, and the `directives` of a `redis-server`
+/// command line.
 fn config_file(
-    path: &Path,
-    flag: Option<&str>,
+    file: Option<(&Path, String)>,
+    directives: Option<Vec<Directive>>,
     environment: &Environment,
     read_file: ReadFile<'_>,
 ) -> Result<ConfigFile, SettingsError> {
-    let (content, name) = (config_content(path, flag, read_file)?, path.display().to_string());
-    if file::is_redis_conf(path, &content) {
-        let read = |path: &Path| read_file(path).map(|file| file.text.into_bytes());
-        let (entries, warnings) = import::entries(path, &Files { read: &read, matching: &environment.matching })?;
-        return Ok(ConfigFile { entries, origins: Vec::new(), warnings });
+    let redis_conf = file.as_ref().filter(|(path, content)| file::is_redis_conf(path, content)).map(|(path, _)| *path);
+    let (read, is_redis) = (|path: &Path| read_file(path).map(|file| file.text.into_bytes()), directives.is_some());
+    let files = Files { read: &read, matching: &environment.matching };
+    let import::Entries { of_file: mut entries, of_flags, remarks: warnings } =
+        import::entries(redis_conf, directives.unwrap_or_default(), &files)?;
+    let (mut origins, mut has_settings) = (Vec::new(), redis_conf.is_some());
+    if let Some((path, content)) = file.filter(|_| redis_conf.is_none()) {
+        let name = path.display().to_string();
+        let of_toml = file::entries(&name, &content)?;
+        origins = file::origins(&name, &content)?;
+        has_settings = !of_toml.is_empty() || !origins.is_empty();
+        entries.splice(..0, of_toml);
     }
-    let (entries, origins) = (file::entries(&name, &content)?, file::origins(&name, &content)?);
-    Ok(ConfigFile { entries, origins, warnings: Vec::new() })
+    let lacks_redis_defaults = is_redis && !has_settings;
+    Ok(ConfigFile { entries, of_flags, origins, warnings, lacks_redis_defaults })
 }
 
 /// Reads the config file. `flag` precedes its name on the command line.
@@ -271,7 +340,7 @@ fn read_password(
     if settings.requirepass.expose().is_some() {
         return Err(InvalidValue::new("requirepass is also set", "remove one of the two"));
     }
-    settings.requirepass = read_password_file("requirepass-file", path, read_file, warnings)?;
+    settings.requirepass = password_file::read("requirepass-file", path, read_file, warnings)?;
     Ok(())
 }
 
@@ -290,42 +359,7 @@ fn read_cluster_password(
         warnings.push(format!("{}; {}", invalid.reason, invalid.hint));
     }
     let Some(path) = &settings.cluster_password_file else { return Ok(Secret::default()) };
-    read_password_file("cluster-password-file", path, read_file, warnings)
-}
-
-/// Reads the password file of `setting`: a password, and during a rotation a second one.
-pub(super) fn read_password_file(
-    setting: &str,
-    path: &Path,
-    read_file: ReadFile<'_>,
-    warnings: &mut Vec<String>,
-) -> Result<Secret, InvalidValue> {
-    let shown = path.display();
-    let unreadable = |reason| {
-        let hint = "specify a readable file with the password on its first line";
-        InvalidValue::new(format!("{shown} cannot be read: {reason}"), hint)
-    };
-    let FileText { text, mode } = read_file(path).map_err(|error| unreadable(describe(&error)))?;
-    let mut passwords = Vec::from_iter(text.trim_start_matches('\u{feff}').lines().filter(|line| !line.is_empty()));
-    passwords.dedup();
-    let Some(password) = passwords.first() else {
-        return Err(InvalidValue::new(format!("{shown} is empty"), "add a password to it, or remove the setting"));
-    };
-    // A comment or a stray space must not become a valid password.
-    let has_remarks = passwords.iter().any(|line| line.trim_start().starts_with('#') || line.trim().is_empty());
-    if passwords.len() > if has_remarks { 1 } else { 2 } {
-        let hint = "keep only the password in it, and during a rotation a second one";
-        return Err(InvalidValue::new(format!("{shown} has more than two lines, or a comment"), hint));
-    }
-    if passwords.iter().any(|password| password.len() > PASSWORD_BYTES_MAX) {
-        let reason = format!("{shown} holds a password of more than {PASSWORD_BYTES_MAX} bytes");
-        return Err(InvalidValue::new(reason, "use a shorter one"));
-    }
-    if mode & MODE_OTHERS_RW != 0 {
-        let mode = mode & 0o777;
-        warnings.push(format!("{setting} {shown} is accessible to all users (mode {mode:o}); chmod 600"));
-    }
-    Ok(Secret::from_file((*password).to_owned()).with_second(passwords.get(1).map(|it| (*it).to_owned())))
+    password_file::read("cluster-password-file", path, read_file, warnings)
 }
 
 /// Reads a text file. `kind` names the kind of file in error messages.
@@ -350,7 +384,7 @@ pub(super) fn content(path: &Path, kind: &str, read_file: ReadFile<'_>) -> Resul
     }
 }
 
-fn describe(error: &io::Error) -> String {
+pub(super) fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file".into(),
         io::ErrorKind::InvalidData => "not valid UTF-8".into(),

@@ -29,6 +29,19 @@ pub(super) struct Directive {
     pub has_comment: bool,
 }
 
+impl Directive {
+    /// The directive with these words.
+    pub fn new(line: usize, name: &[u8], args: &[Vec<u8>], has_comment: bool) -> Directive {
+        Directive {
+            line,
+            name: String::from_utf8_lossy(name).to_ascii_lowercase(),
+            args: args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
+            is_text: args.iter().all(|arg| str::from_utf8(arg).is_ok()),
+            has_comment,
+        }
+    }
+}
+
 /// A line that cannot be parsed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Malformed {
@@ -49,6 +62,10 @@ pub(super) fn directives(content: &[u8]) -> Result<Vec<Directive>, Malformed> {
             return Err(refuse("the file contains NUL bytes and may be UTF-16", "save it as UTF-8"));
         }
         let text = trimmed(text);
+        // A comment would hide the lines after it.
+        if text.contains(&b'\r') {
+            return Err(refuse("a line ends with CR alone", "save the file with LF or CRLF line ends"));
+        }
         if text.is_empty() || text.starts_with(b"#") {
             continue;
         }
@@ -58,15 +75,20 @@ pub(super) fn directives(content: &[u8]) -> Result<Vec<Directive>, Malformed> {
             let hint = "retype it: it may contain a no-break space, or be a comment without its #";
             return Err(refuse("the name contains non-ASCII characters", hint));
         }
-        found.push(Directive {
-            line,
-            name: String::from_utf8_lossy(name).to_ascii_lowercase(),
-            args: args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
-            is_text: args.iter().all(|arg| str::from_utf8(arg).is_ok()),
-            has_comment,
-        });
+        found.push(Directive::new(line, name, args, has_comment));
     }
     Ok(found)
+}
+
+/// Splits text that has no comment into arguments.
+pub(super) fn arguments(text: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+    let (mut words, mut rest) = (Vec::new(), trimmed_start(text));
+    while !rest.is_empty() {
+        let (word, after) = word(rest)?;
+        words.push(word);
+        rest = trimmed_start(after);
+    }
+    Ok(words)
 }
 
 /// Matches C's `isspace`.
@@ -187,6 +209,7 @@ mod tests {
         };
         check(b"\nrequirepass \"a", 2, UNBALANCED);
         check(b"requirepass 'a", 1, UNBALANCED);
+        check(b"port 1\n# a\rrequirepass a\r", 2, "a line ends with CR alone");
         check(b"requirepass \"a\"b", 1, UNBALANCED);
         check(b"requirepass \"a\\", 1, UNBALANCED);
         check("requirepass\u{a0}x".as_bytes(), 1, "the name contains non-ASCII characters");

@@ -92,7 +92,9 @@ fn differences(
 fn loaded(path: &Path, content: &[u8], files: &Files<'_>) -> Result<Settings, String> {
     let read = |named: &Path| if named == path { Ok(content.to_vec()) } else { (files.read)(named) };
     let mut loaded = Settings::default();
-    for entry in import::entries(path, &Files { read: &read, ..*files }).map_err(|error| error.to_string())?.0 {
+    let entries = import::entries(Some(path), Vec::new(), &Files { read: &read, ..*files });
+    let entries = entries.map_err(|error| error.to_string())?;
+    for entry in entries.of_file {
         (entry.setting.put)(&mut loaded, &entry.text).map_err(|invalid| invalid.reason)?;
     }
     Ok(loaded)

@@ -4,6 +4,7 @@
 //! - Comments, order and unchanged values are preserved. A file that is already current stays byte for byte the same.
 //! - The new content is parsed back and compared before it replaces the file, so the file never describes a different
 //!   configuration from the running one.
+//! - The command that has started the server accepts the new file, if it accepts the old one.
 //! - The file is replaced atomically (a temporary file, then a rename), keeping its owner. It may now hold passwords,
 //!   so its mode is narrowed to that of a snapshot.
 //!
@@ -23,11 +24,17 @@ use toml_edit::{DocumentMut, Item, Key, Value};
 /// Files with data or secrets are readable only by this user and its group.
 pub const FILE_MODE: u32 = 0o640;
 
-/// Writes `settings`, as requested rather than resolved for the host, to the file at `path`.
+/// Writes `settings`, as requested rather than resolved for the host, to the file at `path`, if `check` accepts its
+/// new content.
 ///
 /// # Errors
 /// A one-line message that does not include the path.
-pub(super) fn rewrite(path: &Path, settings: &Settings, redis_users: super::users::UserLines) -> Result<(), String> {
+pub(super) fn rewrite(
+    path: &Path,
+    settings: &Settings,
+    redis_users: super::users::UserLines,
+    check: impl FnOnce(&[u8]) -> Result<(), SettingsError>,
+) -> Result<(), String> {
     let failed = |error: io::Error| error.to_string();
     let content = fs::read(path).map_err(failed)?;
     let text = String::from_utf8_lossy(&content);
@@ -46,6 +53,7 @@ pub(super) fn rewrite(path: &Path, settings: &Settings, redis_users: super::user
     if content.len() > FILE_BYTES_MAX {
         return Err(format!("the file would be larger than {FILE_BYTES_MAX} bytes; keep the users in an aclfile"));
     }
+    check(&content).map_err(|error| format!("the server's command line would refuse the new file: {error}"))?;
     // Replace the target of a symlink, not the link itself.
     replace(&fs::canonicalize(path).map_err(failed)?, &content).map_err(failed)
 }
@@ -272,11 +280,11 @@ mod tests {
         fs::write(&path, "# mine\ntimeout = 1\n").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        rewrite(&link, &with(&[("timeout", "2")]), Default::default()).unwrap();
+        rewrite(&link, &with(&[("timeout", "2")]), Default::default(), |_| Ok(())).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "# mine\ntimeout = 2\n");
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2, "a temporary file is left behind");
-        assert!(rewrite(&directory.path().join("none"), &Settings::default(), Default::default()).is_err());
+        assert!(rewrite(&directory.path().join("none"), &Settings::default(), Default::default(), |_| Ok(())).is_err());
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: no message contains a password, or a rule that may be a mistyped one.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
@@ -45,9 +46,13 @@ impl Kind for UserList {
         self.change(&UserLines::default(), text)
     }
 
-    /// Flags add users to those of the config file. Replacing them could bring back a default user that was off.
+    /// Flags add users to those of the config file, since replacing all could bring back a default user that was off.
+    /// They replace a user of the same name, which CONFIG REWRITE may have copied into the file.
     fn change(&self, now: &UserLines, text: &str) -> Result<UserLines, InvalidValue> {
-        Ok(UserLines(now.lines().chain(UserLines(text.to_owned()).lines()).collect::<Vec<_>>().join("\n")))
+        let new = UserLines(text.to_owned());
+        let names = BTreeSet::from_iter(new.lines().map(|line| line.split_whitespace().next()));
+        let kept = now.lines().filter(|line| !names.contains(&line.split_whitespace().next()));
+        Ok(UserLines(kept.chain(new.lines()).collect::<Vec<_>>().join("\n")))
     }
 
     fn show(&self, value: &UserLines) -> String {

@@ -99,6 +99,27 @@ fn config_rewrite_saves_the_users() {
 }
 
 #[test]
+fn the_command_line_accepts_what_config_rewrite_has_written() {
+    for (name, content) in [("pinion.toml", ""), ("redis.conf", "bind 127.0.0.1")] {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join(name);
+        fs::write(&file, content).unwrap();
+        let flags = ["--config", path_text(&file), "--user", "app on >hush", "--rename-command", "KEYS K"];
+        for _ in 0..2 {
+            assert_eq!(run(&mut Server::start(&flags).client(), "CONFIG REWRITE"), "ok");
+        }
+        // The flag would come back at the next start, and conflict with the password in the file.
+        let password = directory.path().join("password");
+        fs::write(&password, "secret").unwrap();
+        let server = Server::start(&[&flags[..], &["--requirepass-file", path_text(&password)]].concat());
+        let (mut admin, before) = (log_in(&server, "secret"), fs::read(&file).unwrap());
+        assert_eq!(run(&mut admin, "CONFIG SET requirepass other"), "ok");
+        let reply = run(&mut admin, "CONFIG REWRITE");
+        assert!(reply.contains("command line would refuse") && fs::read(&file).unwrap() == before, "{reply}");
+    }
+}
+
+#[test]
 fn a_memcached_client_logs_in_as_a_user() {
     let server = Server::start(&["--requirepass", "secret", "--user", "app on >pass ~app:* %R~shared +@string"]);
     let mut admin = log_in(&server, "secret");

@@ -12,7 +12,7 @@ use tls::LoadError;
 use super::{LiveSettings, REQUIREPASS_IGNORED};
 use crate::environment::{EnvironmentSecret, text_of_file};
 use crate::load::{self, ReadFile};
-use crate::{Change, SettingsError, users};
+use crate::{Change, SettingsError, password_file, users};
 
 impl LiveSettings {
     /// Rereads `requirepass-file` if the password came from it. Connected clients stay authenticated. Returns whether
@@ -23,7 +23,7 @@ impl LiveSettings {
     pub fn reread_password(&self, read_file: ReadFile<'_>, warnings: &mut Vec<String>) -> Result<bool, SettingsError> {
         let _changing = self.begin_change();
         let Some(path) = self.state().settings.requirepass_file.clone() else { return Ok(false) };
-        let password = load::read_password_file("requirepass-file", &path, read_file, warnings)
+        let password = password_file::read("requirepass-file", &path, read_file, warnings)
             .map_err(|invalid| SettingsError::new("requirepass-file", invalid))?;
         if password == self.state().settings.requirepass {
             return Ok(false);
@@ -42,7 +42,7 @@ impl LiveSettings {
     /// Like `reread_password`, for `cluster-password-file`.
     pub fn reread_cluster_password(&self, warnings: &mut Vec<String>) -> Result<bool, String> {
         let Some(path) = self.settings().cluster_password_file.clone() else { return Ok(false) };
-        let password = load::read_password_file("cluster-password-file", &path, &load::read_file, warnings)
+        let password = password_file::read("cluster-password-file", &path, &load::read_file, warnings)
             .map_err(|invalid| invalid.reason)?;
         self.shared.acl.set_cluster_passwords(password.accepted());
         Ok(std::mem::replace(&mut self.state_mut().cluster_password, password.clone()) != password)

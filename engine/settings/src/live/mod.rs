@@ -20,7 +20,7 @@ use super::table::{Change, RENAME_COMMAND, Setting};
 use super::users::{self, USER, UserLines};
 use super::{InvalidValue, Secret, Settings, rewrite};
 use cache::config::{CacheSettings, Config, NO_ACL_FILE, set_failed};
-use cache::{Acl, NODE_USER, Users};
+use cache::{Acl, FailedLogin, NODE_USER, Users};
 use environment::Environment;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -58,6 +58,7 @@ struct Shared {
     /// Held across read, modify and write, so that CONFIG SET and SIGHUP cannot overwrite each other's changes.
     changing: Mutex<()>,
     file: Option<PathBuf>,
+    invocation: crate::load::Invocation,
     host: HostLimits,
     /// The lowest `maxmemory` that suits the sizes chosen at startup.
     suited_bytes_min: u64,
@@ -133,7 +134,8 @@ impl Deref for SettingsGuard<'_> {
 impl LiveSettings {
     /// Starts with the `loaded` settings. Later changes are checked against the host's limits.
     pub fn new(loaded: Loaded, host: HostLimits) -> LiveSettings {
-        let Loaded { settings, requested, file, users, cluster_password, from_variables: secrets, .. } = loaded;
+        let Loaded { settings, requested, file, users, cluster_password, from_variables: secrets, invocation, .. } =
+            loaded;
         let acl = Acl::new(users.clone(), settings.requirepass.accepted());
         acl.set_cluster_passwords(cluster_password.accepted());
         let (file_users, (redis_only, failed_reloads)) = (Arc::new(users), Default::default());
@@ -154,6 +156,7 @@ impl LiveSettings {
             state,
             changing,
             file,
+            invocation,
             host,
             suited_bytes_min,
             was_started_as_replica,
@@ -216,6 +219,12 @@ impl LiveSettings {
         }
         let password = settings.masterauth.expose().map(str::to_owned).or_else(|| in_cluster(&settings.requirepass));
         (settings.masteruser.clone(), password.unwrap_or_default())
+    }
+
+    /// Reports a failed login that had no session in INFO and ACL LOG.
+    pub fn note_failed_login(&self, login: FailedLogin<'_>) {
+        let len_max = self.settings().acllog_max_len as usize;
+        self.shared.acl.note_failed_login(login, self.environment.unix_ms(), len_max);
     }
 
     /// The absolute path of the config file.
@@ -329,7 +338,8 @@ impl Config for LiveSettings {
         // Redis would take `nopass` literally, despite requirepass.
         let lines = self.shared.acl.users().lines_beside(self.settings().requirepass.expose());
         let redis_users = if requested.aclfile.is_none() { UserLines::of(&lines) } else { requested.user.clone() };
-        rewrite::rewrite(path, &requested, redis_users).map_err(|error| {
+        let check = |content: &[u8]| self.shared.invocation.check(path, content, &self.shared.host);
+        rewrite::rewrite(path, &requested, redis_users, check).map_err(|error| {
             tracing::warn!("CONFIG REWRITE of {} failed: {error}", path.display());
             format!("ERR Rewriting config file: {error}")
         })?;
