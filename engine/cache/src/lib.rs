@@ -51,7 +51,9 @@ mod rig;
 use commands::SPECS;
 
 pub use accounts::{Account, AccountBytes, Accounts, LARGE_REPLY_BYTES};
-pub use acl::{Acl, LineError, Login, NODE_NAME_PREFIX, NODE_USER, ProposedUsers, UserChange, Users};
+pub use acl::{
+    Acl, Credential, FailedLogin, LineError, Login, NODE_NAME_PREFIX, NODE_USER, ProposedUsers, UserChange, Users,
+};
 pub use balance::{Balance, Move, ShardLoad};
 pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, RaftFault, ReplicaProof, ViewStore};
 pub use commands::load_functions;

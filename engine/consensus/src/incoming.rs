@@ -38,6 +38,7 @@ pub struct Greeter {
     pub tls: Option<Tls>,
     /// Returns true while only loopback peers may connect without a certificate.
     pub is_protected: Box<dyn Fn() -> bool + Send + Sync>,
+    pub note_refused_certificate: Box<dyn Fn(IpAddr) + Send + Sync>,
     pub warnings: RateLimitedLog,
 }
 
@@ -57,10 +58,10 @@ pub fn accept(listener: Listener, greeter: Greeter) -> ReceiverStream<io::Result
             };
             // A failure only costs latency.
             let _ = stream.set_nodelay(true);
-            let (visitor, greeter, let_in) = (visitors.add(), Arc::clone(&greeter), let_in.clone());
+            let (visitor, greeter, let_in) = (visitors.add(from), Arc::clone(&greeter), let_in.clone());
             tokio::spawn(async move {
                 let greeted = tokio::select! {
-                    greeted = greeter.greet(stream, from, &visitor) => greeted,
+                    greeted = greeter.greet(stream, &visitor) => greeted,
                     () = visitor.dismissed() => None,
                 };
                 if let Some(transport) = greeted {
@@ -76,17 +77,23 @@ pub fn accept(listener: Listener, greeter: Greeter) -> ReceiverStream<io::Result
 }
 
 impl Greeter {
-    async fn greet(&self, stream: TcpStream, from: IpAddr, visitor: &Visitor) -> Option<Transport> {
-        let mut first = [0];
+    async fn greet(&self, stream: TcpStream, visitor: &Visitor) -> Option<Transport> {
+        let (mut first, from) = ([0], visitor.address);
         stream.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         let reject = |why: &str| self.warnings.warn(format!("the node at {from} is rejected: {why}"));
         match (&self.tls, first == [tls::FIRST_BYTE]) {
             (Some(tls), true) => {
-                let accepted = tls.accept(stream).await;
-                if let Err(Failure::Node(why)) = &accepted {
-                    reject(why);
+                let error = match tls.accept(stream).await {
+                    Ok(transport) => return Some(transport),
+                    Err(error) => error,
+                };
+                if tls::Failure::inside(&error).is_some_and(|it| it.is_of_certificate()) {
+                    (self.note_refused_certificate)(from);
                 }
-                return accepted.ok();
+                if let Failure::Node(why) = Failure::of(error) {
+                    reject(&why);
+                }
+                return None;
             }
             (Some(tls), false) if !tls.is_optional => {
                 reject(SPEAKS_NO_TLS);

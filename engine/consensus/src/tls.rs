@@ -54,9 +54,9 @@ impl Tls {
     }
 
     /// Performs the server side of the handshake, requiring a client certificate.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Transport, Failure> {
-        let acceptor = TlsAcceptor::from(self.current().map_err(Failure::Network)?.for_incoming(Service::Nodes));
-        acceptor.accept(stream).await.map(Transport::new).map_err(Failure::of)
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Transport> {
+        let acceptor = TlsAcceptor::from(self.current()?.for_incoming(Service::Nodes));
+        acceptor.accept(stream).await.map(Transport::new)
     }
 
     fn current(&self) -> io::Result<Arc<Config>> {
@@ -74,7 +74,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    fn of(error: io::Error) -> Failure {
+    pub(crate) fn of(error: io::Error) -> Failure {
         match tls::Failure::inside(&error) {
             Some(failure) if failure.is_plaintext() => Failure::Node(SPEAKS_NO_TLS.to_owned()),
             Some(failure) => Failure::Node(failure.to_string()),

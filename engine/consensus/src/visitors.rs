@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -23,6 +24,7 @@ const REQUESTS_MAX: u32 = 16;
 // Atomics: shared by the connection and the tasks of its requests.
 #[derive(Debug)]
 pub struct Visitor {
+    pub address: IpAddr,
     arrived_at: Instant,
     is_authenticated: AtomicBool,
     request_count: AtomicU32,
@@ -75,7 +77,7 @@ pub struct Visitors(VecDeque<Weak<Visitor>>);
 
 impl Visitors {
     /// Registers a new connection.
-    pub fn add(&mut self) -> Arc<Visitor> {
+    pub fn add(&mut self, address: IpAddr) -> Arc<Visitor> {
         self.0.retain(|visitor| visitor.upgrade().is_some_and(|visitor| !visitor.is_authenticated()));
         if self.0.len() >= UNAUTHENTICATED_MAX
             && let Some(oldest) = self.0.pop_front().and_then(|oldest| oldest.upgrade())
@@ -84,7 +86,7 @@ impl Visitors {
         }
         let (is_authenticated, request_count, dismissal, refusal) = Default::default();
         let arrived_at = Instant::now();
-        let visitor = Arc::new(Visitor { arrived_at, is_authenticated, request_count, dismissal, refusal });
+        let visitor = Arc::new(Visitor { address, arrived_at, is_authenticated, request_count, dismissal, refusal });
         self.0.push_back(Arc::downgrade(&visitor));
         visitor
     }
@@ -95,6 +97,8 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     fn request(visitor: &Arc<Visitor>) -> Result<(), tonic::Code> {
         let mut request = Request::new(());
@@ -109,7 +113,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_unauthenticated_peers_are_dismissed() {
         let mut visitors = Visitors::default();
-        let (node, talker) = (visitors.add(), visitors.add());
+        let (node, talker) = (visitors.add(PEER), visitors.add(PEER));
         node.authenticate();
         for _ in 0..REQUESTS_MAX {
             assert_eq!((request(&node), request(&talker), is_dismissed(&talker)), (Ok(()), Ok(()), false));
@@ -118,7 +122,7 @@ mod tests {
         assert!(is_dismissed(&talker));
         drop(talker);
 
-        let silent: Vec<_> = (0..=UNAUTHENTICATED_MAX).map(|_| visitors.add()).collect();
+        let silent: Vec<_> = (0..=UNAUTHENTICATED_MAX).map(|_| visitors.add(PEER)).collect();
         assert_eq!([&silent[0], &silent[1], &node].map(|it| is_dismissed(it)), [true, false, false]);
         tokio::time::advance(AUTHENTICATION_TIMEOUT * 2).await;
         assert_eq!([&silent[1], &node].map(|it| is_dismissed(it)), [true, false]);

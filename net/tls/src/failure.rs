@@ -16,6 +16,11 @@ impl Failure {
         cause.downcast_ref().cloned().or_else(|| cause.downcast_ref().cloned().map(Failure))
     }
 
+    /// True if the peer has presented a certificate that is not accepted.
+    pub fn is_of_certificate(&self) -> bool {
+        matches!(self.0, Error::InvalidCertificate(_))
+    }
+
     /// True if the peer has sent something other than TLS.
     pub fn is_plaintext(&self) -> bool {
         use rustls::InvalidMessage::{InvalidContentType, UnknownProtocolVersion};

@@ -100,9 +100,9 @@ impl Session {
         self.connection.alpn_protocol()
     }
 
-    /// The names in a field of the peer's verified certificate. Empty if it has presented none.
-    pub fn peer_names(&self, field: NameField) -> Vec<String> {
+    /// The names in a field of the peer's verified certificate. `None` if it has presented none.
+    pub fn peer_names(&self, field: NameField) -> Option<Vec<String>> {
         let leaf = self.connection.peer_certificates().and_then(|chain| Certificate::parse(chain.first()?));
-        leaf.map(|leaf| leaf.names(field)).unwrap_or_default()
+        leaf.map(|leaf| leaf.names(field))
     }
 }

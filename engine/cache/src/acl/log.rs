@@ -13,7 +13,7 @@ const CLIENT_BYTES_MAX: usize = 4096;
 /// One kind of denial, and how often it happened.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogEntry {
-    /// `command`, `key`, `channel`, `database` or `auth`.
+    /// `command`, `key`, `channel`, `database`, `auth` or `tls-cert`.
     pub reason: &'static str,
     /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,

@@ -1,9 +1,42 @@
-//! Logins that have no session: those of the dashboard.
+//! Logins that have no session: those of the dashboard, the cluster port and TLS handshakes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::acl::{Acl, LogEntry, Reason, User};
 use crate::spec::Command;
+
+/// What a client has presented to log in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Credential {
+    /// A password, or a cluster's secret.
+    Password,
+    /// A TLS certificate.
+    Certificate,
+}
+
+impl Credential {
+    /// The reason of a failure in ACL LOG.
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Credential::Password => "auth",
+            Credential::Certificate => "tls-cert",
+        }
+    }
+}
+
+/// A failed login that had no session.
+#[derive(Clone, Copy, Debug)]
+pub struct FailedLogin<'a> {
+    /// What was refused.
+    pub credential: Credential,
+    /// Where it was presented, such as `dashboard`.
+    pub port: &'static str,
+    /// The user's name; empty if it is unknown.
+    pub name: &'a [u8],
+    /// The client's address.
+    pub address: &'a str,
+}
 
 /// A user whose password was checked.
 #[derive(Debug)]
@@ -32,9 +65,20 @@ impl Acl {
         self.users().authenticate(name, password).cloned().map(Login)
     }
 
-    /// Adds a failed `log_in` from `address` to ACL LOG, which keeps `len_max` entries.
-    pub fn log_failed_login(&self, name: &[u8], address: &str, now_ms: u64, len_max: usize) {
-        let entry = LogEntry::new("auth", "toplevel", b"dashboard", name, format!("addr={address}"));
+    /// Counts a failed login for INFO, and adds it to ACL LOG, which keeps `len_max` entries.
+    pub fn note_failed_login(&self, login: FailedLogin<'_>, now_ms: u64, len_max: usize) {
+        let FailedLogin { credential, port, name, address } = login;
+        self.failed_logins()[credential as usize].fetch_add(1, Relaxed);
+        let entry = LogEntry::new(credential.reason(), "toplevel", port.as_bytes(), name, format!("addr={address}"));
         self.log().add(entry, now_ms, len_max);
+    }
+
+    /// The numbers of such logins, by `Credential`.
+    pub(crate) fn failed_login_counts(&self) -> [u64; 2] {
+        self.failed_logins().each_ref().map(|count| count.load(Relaxed))
+    }
+
+    pub(crate) fn reset_failed_login_counts(&self) {
+        self.failed_logins().iter().for_each(|count| count.store(0, Relaxed));
     }
 }

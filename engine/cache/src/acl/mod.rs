@@ -24,7 +24,7 @@ mod users;
 pub use change::UserChange;
 pub(crate) use check::{Reason, Violation, equivalent};
 pub(crate) use log::LogEntry;
-pub use login::Login;
+pub use login::{Credential, FailedLogin, Login};
 pub(crate) use shared::CoreAcl;
 pub use shared::{Acl, ProposedUsers};
 pub(crate) use user::{DEFAULT_USER, User, hex};

@@ -31,6 +31,8 @@ struct Shared {
     revision: AtomicU64,
     state: Mutex<State>,
     log: Mutex<Log>,
+    /// The failed logins that had no session, by `Credential`.
+    failed_logins: [AtomicU64; 2],
 }
 
 #[derive(Debug, Default)]
@@ -67,7 +69,8 @@ impl Acl {
         let passwords = Hash::of_all(passwords);
         let local = users.with_default_hash(&passwords);
         let state = Mutex::new(State { users: Arc::new(local.clone()), local, passwords, ..State::default() });
-        Acl(Arc::new(Shared { revision: AtomicU64::new(0), state, log: Mutex::default() }))
+        let (revision, log, failed_logins) = Default::default();
+        Acl(Arc::new(Shared { revision, state, log, failed_logins }))
     }
 
     /// The users in effect.
@@ -81,7 +84,7 @@ impl Acl {
         if std::mem::replace(&mut state.passwords, passwords.clone()) == passwords {
             return;
         }
-        let user = User::clone(&state.local.0[DEFAULT_USER]).with_passwords(&passwords);
+        let user = User::clone(default_of(&state.local)).with_passwords(&passwords);
         state.local.insert(user);
         self.publish(&mut state);
     }
@@ -104,7 +107,7 @@ impl Acl {
         let is_edited = current.lines() != old.lines();
         let mut state = self.state();
         let obstacles = [
-            (now.0.is_empty(), "it has no users"),
+            (now.names().len() == 0, "it has no users"),
             (current.requires_auth() && !new.requires_auth(), "it would let clients in without a password"),
             (state.shared.is_some(), "the cluster's users are in its Raft log"),
             (is_edited || !Arc::ptr_eq(&current, &state.users), "users were changed with ACL commands"),
@@ -119,7 +122,7 @@ impl Acl {
 
     /// True if the cluster's table has the passwords of the default user, so that `requirepass` has no effect.
     pub fn ignores_requirepass(&self) -> bool {
-        self.state().shared.as_ref().and_then(|users| users.0.get(DEFAULT_USER)).is_some_and(|user| !user.is_nopass())
+        self.state().shared.as_ref().and_then(Users::default_user).is_some_and(|user| !user.is_nopass())
     }
 
     /// Applies a version of the cluster's table.
@@ -129,13 +132,14 @@ impl Acl {
         let shared = table.users.as_ref().map(|listed| {
             let read = |SharedUser { serial, line }: &SharedUser| {
                 let name = line.split(' ').nth(1).unwrap_or_default();
-                let unchanged =
-                    known.0.get(name).filter(|user| user.serial == *serial && user.line() == *line).cloned();
-                let user = unchanged.or_else(|| parse_line(line, *serial, false).ok().map(Arc::new));
+                let unchanged = known.get(name.as_bytes()).filter(|user| user.serial == *serial && user.line() == line);
+                let user = unchanged.cloned().or_else(|| parse_line(line, *serial, false).ok().map(Arc::new));
                 has_unknown_rules |= user.is_none();
-                (name.to_owned(), user.unwrap_or_else(|| Arc::new(User::new(name, *serial, false))))
+                user.unwrap_or_else(|| Arc::new(User::new(name, *serial, false).compiled()))
             };
-            Users(listed.iter().map(read).collect())
+            let mut users = Users::default();
+            listed.iter().map(read).for_each(|user| users.insert(user));
+            users
         });
         let mut state = self.state();
         (state.table, state.shared, state.has_unknown_rules) = (table, shared, has_unknown_rules);
@@ -194,23 +198,27 @@ impl Acl {
         }
         let (current, passwords, base_version) =
             (Arc::clone(&state.users), state.passwords.clone(), state.table.version);
-        let has_default = state.shared.as_ref().is_some_and(|users| users.0.contains_key(DEFAULT_USER))
+        let has_default = state.shared.as_ref().and_then(Users::default_user).is_some()
             || matches!(edit, UserEdit::Set { name, .. } if name == DEFAULT_USER.as_bytes());
         drop(state);
         let keeps_requirepass = !edit.sets_default_password() && !self.ignores_requirepass();
         let (mut users, deleted) = current.edited(edit, base_version + 1)?;
-        if !has_default && users.0[DEFAULT_USER] == Users::default().with_default_hash(&passwords).0[DEFAULT_USER] {
-            users.0.remove(DEFAULT_USER);
+        if !has_default && users.default_user() == Users::default().with_default_hash(&passwords).default_user() {
+            users.remove(DEFAULT_USER);
         } else if keeps_requirepass {
             users = users.following_hash(&passwords);
         }
-        let users = users.0.values().map(|user| SharedUser { serial: user.serial, line: user.line() }).collect();
+        let users = users.iter().map(|user| SharedUser { serial: user.serial, line: user.line().to_owned() }).collect();
         Ok(ProposedUsers { base_version, users, deleted })
     }
 
     /// Locks ACL LOG.
     pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
         self.0.log.lock().expect("the lock is not poisoned")
+    }
+
+    pub(super) fn failed_logins(&self) -> &[AtomicU64; 2] {
+        &self.0.failed_logins
     }
 
     #[inline]
@@ -225,9 +233,9 @@ impl Acl {
     fn publish(&self, state: &mut State) {
         state.users = Arc::new(match state.shared.clone() {
             None => state.local.clone(),
-            Some(users) if users.0.contains_key(DEFAULT_USER) => users.with_default_hash(&state.passwords),
+            Some(users) if users.default_user().is_some() => users.with_default_hash(&state.passwords),
             Some(mut users) => {
-                users.0.insert(DEFAULT_USER.to_owned(), Arc::clone(&state.local.0[DEFAULT_USER]));
+                users.insert(Arc::clone(default_of(&state.local)));
                 users
             }
         });
@@ -282,8 +290,12 @@ impl CoreAcl {
     }
 
     pub fn default_user(&self) -> &Arc<User> {
-        &self.users.0[DEFAULT_USER]
+        default_of(&self.users)
     }
+}
+
+fn default_of(users: &Users) -> &Arc<User> {
+    users.default_user().expect("the local users and those in effect include the default user")
 }
 
 #[cfg(test)]
@@ -337,12 +349,12 @@ mod tests {
     fn a_user_that_was_deleted_and_created_again_is_another_user() {
         let (one, other) = (Acl::new(Users::default(), None), Acl::new(Users::default(), None));
         commit(&[&one, &other], &set("app", "on"));
-        let old = Arc::clone(&other.users().0["app"]);
+        let old = Arc::clone(other.users().get(b"app").unwrap());
         commit(&[&one, &other], &set("app", "+get"));
-        assert!(old.is_same(&other.users().0["app"]));
+        assert!(old.is_same(other.users().get(b"app").unwrap()));
         commit(&[&one], &UserEdit::Delete(vec!["app".into()]));
         commit(&[&one, &other], &set("app", "on"));
-        assert!(!old.is_same(&other.users().0["app"]));
+        assert!(!old.is_same(other.users().get(b"app").unwrap()));
     }
 
     #[test]

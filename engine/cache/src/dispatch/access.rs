@@ -14,7 +14,7 @@ use keyspace::CoreSet;
 use protocol::memcache::binary::{Header, Status};
 use protocol::{Arg, Reply, Request};
 
-use crate::acl::{LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation, equivalent};
+use crate::acl::{Credential, LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation, equivalent};
 use crate::dispatch::{Cache, Context, Effect, Event, FILE_POLL_US, JobState, Lookup, Outcome, blocking};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
@@ -24,11 +24,17 @@ use crate::stats::Incident;
 use crate::wait::{Wait, WaitReason};
 
 impl Cache {
-    /// Logs a client in as the user `name` without a password, because its certificate has identified it. Returns
-    /// false, and changes nothing, if there is no such user or it is off.
-    pub fn log_in_as(&mut self, client: ClientIndex, name: &str) -> bool {
-        let user = self.acl.users.get(name.as_bytes()).filter(|user| user.is_on()).cloned();
-        user.map(|user| self.clients.get_mut(client).log_in(user)).is_some()
+    /// Logs a client in without a password, as the first enabled user among the `names` in its certificate. If there is
+    /// none, it records the failure, and the client stays like one that has no certificate.
+    pub fn log_in_as(&mut self, client: ClientIndex, names: &[String]) {
+        let user = names.iter().find_map(|name| self.acl.users.get(name.as_bytes()).filter(|user| user.is_on()));
+        match user.cloned() {
+            Some(user) => self.clients.get_mut(client).log_in(user),
+            None => {
+                let name = names.first().map_or(&[][..], String::as_bytes);
+                note_failed_login(self, client, Credential::Certificate, b"", name);
+            }
+        }
     }
 
     /// Gives one of the server's own connections all permissions, whatever the users are.
@@ -80,19 +86,29 @@ pub(crate) fn authenticate(
     [name, password]: [&[u8]; 2],
 ) -> Result<(), CommandError> {
     const WRONG: CommandError = CommandError::text("WRONGPASS invalid username-password pair or user is disabled.");
-    if name == NODE_USER.as_bytes() {
-        // A failure is not recorded: a node tries its cluster's secret first, also on nodes that have yet to join.
-        return cache.acl.shared.is_secret(password).then(|| cache.trust(client)).ok_or(WRONG);
+    if name == NODE_USER.as_bytes() && cache.acl.shared.is_secret(password) {
+        cache.trust(client);
+        return Ok(());
     }
     if let Some(user) = cache.acl.users.authenticate(name, password) {
         cache.clients.get_mut(client).log_in(Arc::clone(user));
         return Ok(());
     }
-    cache.note_incident(Incident::WrongPassword, client);
-    cache.statistics.counters.acl_denied_auth += 1;
-    let session = cache.clients.get(client);
-    add_to_log(cache, LogEntry::new("auth", context_of(session), command, name, session.line(cache.now)));
+    note_failed_login(cache, client, Credential::Password, command, name);
     Err(WRONG)
+}
+
+/// Reports a session's failed login in the log, INFO and ACL LOG.
+fn note_failed_login(cache: &mut Cache, client: ClientIndex, credential: Credential, command: &[u8], name: &[u8]) {
+    let counters = &mut cache.statistics.counters;
+    let (incident, counter) = match credential {
+        Credential::Password => (Incident::WrongPassword, &mut counters.acl_denied_auth),
+        Credential::Certificate => (Incident::UnknownCertificate, &mut counters.acl_denied_certificate),
+    };
+    *counter += 1;
+    cache.note_incident(incident, client);
+    let session = cache.clients.get(client);
+    add_to_log(cache, LogEntry::new(credential.reason(), context_of(session), command, name, session.line(cache.now)));
 }
 
 /// Takes a client out of the reserve if its request is a node's valid login. Returns false otherwise.
@@ -100,6 +116,9 @@ pub(crate) fn authenticate(
 pub(super) fn leave_reserve(cache: &mut Cache, Context { client, prepared, request }: Context<'_>) -> bool {
     let is_login = prepared.is(Command::Auth) && request.len() == 3 && request.arg(1) == NODE_USER.as_bytes();
     let is_node = is_login && cache.acl.shared.is_secret(request.arg(2));
+    if is_login && !is_node {
+        note_failed_login(cache, client, Credential::Password, b"AUTH", NODE_USER.as_bytes());
+    }
     cache.clients.get_mut(client).set_mode(mode::IN_RESERVE, !is_node);
     is_node
 }

@@ -7,8 +7,8 @@ use crate::dispatch::{Cache, Outcome, blocking};
 use crate::error::CommandError;
 use crate::spec::Command;
 use crate::stats::{
-    CommandReport, CoreReport, DatabaseReport, DurationCounts, HOT_RATES_MAX, KeyReport, LogKind, PersistenceReport,
-    ReplicationReport, Report,
+    CommandCounters, CommandReport, CoreReport, DatabaseReport, DurationCounts, HOT_RATES_MAX, KeyReport, LogKind,
+    PersistenceReport, ReplicationReport, Report,
 };
 use crate::wait::WaitReason;
 
@@ -19,6 +19,7 @@ impl Cache {
         let departures = self.shards.removal_counts();
         // Merged reports take what is process-wide from the first core. The others skip it, because it takes locks.
         let is_first = self.shards.core().index() == 0;
+        let counters = self.counters(is_first);
         let (memcache_hits, memcache_misses) = self.memcache.reads();
         let used_bytes = self.used_bytes();
         let [blocked_clients, pubsub_clients, watching_clients] = self.client_counts();
@@ -59,7 +60,7 @@ impl Cache {
             commands_per_second: self.rates.commands.per_second(),
             input_bytes_per_second: self.rates.input_bytes.per_second(),
             output_bytes_per_second: self.rates.output_bytes.per_second(),
-            counters: statistics.counters,
+            counters,
             memcache_hits,
             memcache_misses,
             expired_keys: departures.expired,
@@ -83,6 +84,15 @@ impl Cache {
             memcache: self.memcache.counters(),
             durations: Vec::new(),
         }
+    }
+
+    /// This core's counters. The first core adds the failed logins that no core has seen.
+    fn counters(&self, is_first: bool) -> CommandCounters {
+        let mut counters = self.statistics.counters;
+        let [passwords, certificates] = if is_first { self.acl.shared.failed_login_counts() } else { [0; 2] };
+        counters.acl_denied_auth += passwords;
+        counters.acl_denied_certificate += certificates;
+        counters
     }
 
     /// Up to `count_max` each of this core's hottest keys, largest keys and newest slow commands, and its

@@ -11,6 +11,8 @@
 pub enum Incident {
     /// Authentication failed.
     WrongPassword,
+    /// A client's certificate names no user that may log in.
+    UnknownCertificate,
     /// A write was rejected with `-OOM` because memory is full. There is no example.
     MemoryFull,
     /// A request was rejected with `-OOM` because it is too large.
@@ -87,8 +89,9 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 37] = [
+    pub const ALL: [Incident; 38] = [
         Incident::WrongPassword,
+        Incident::UnknownCertificate,
         Incident::MemoryFull,
         Incident::RequestTooLong,
         Incident::TooManyClients,

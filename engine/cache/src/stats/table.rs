@@ -160,6 +160,9 @@ define_stats! {
         /// Failed logins.
         acl_denied_auth: u64 = sum, info("stats", "acl_access_denied_auth"),
             metric("pinion_acl_denied_logins_total");
+        /// Client certificates that were refused, or that named no user for `tls-auth-clients-user`.
+        acl_denied_certificate: u64 = sum, info("stats", "acl_access_denied_tls_cert"),
+            metric("pinion_acl_denied_certificates_total");
         /// Requests denied because their user may not run the command.
         acl_denied_command: u64 = sum, info("stats", "acl_access_denied_cmd"),
             metric("pinion_acl_denied_commands_total");

@@ -13,7 +13,7 @@ use tonic::{Request, Status};
 
 use super::Member;
 use crate::channels;
-use crate::credentials::REFUSAL;
+use crate::credentials::{Credentials, REFUSAL};
 use crate::error::Error;
 use crate::incoming::{self, Greeter};
 use crate::service::Service;
@@ -54,10 +54,11 @@ impl Member {
             .add_service(InterceptedService::new(ClusterServer::new(service), authenticate))
             .add_service(health_service.max_decoding_message_size(OPEN_MESSAGE_BYTES_MAX))
             .add_service(reflection.max_decoding_message_size(OPEN_MESSAGE_BYTES_MAX));
-        let member = self.clone();
+        let (member, host) = (self.clone(), self.clone());
         let greeter = Greeter {
             tls: self.0.plan.tls.clone(),
             is_protected: Box::new(move || member.0.host.is_protected_mode() && member.0.host.admits(b"", b"")),
+            note_refused_certificate: Box::new(move |from| host.0.host.note_failed_login(from, None)),
             warnings: self.0.warnings.clone(),
         };
         let incoming = incoming::accept(listener, greeter);
@@ -76,6 +77,10 @@ impl Member {
             return Err(Status::unavailable("that node does not participate in the cluster now"));
         }
         if !self.admits(request) {
+            if let Some(Visitor { address, .. }) = Visitor::of(request) {
+                self.0.warnings.warn(format!("wrong password from {address} on the cluster port"));
+                self.0.host.note_failed_login(*address, Some(&Credentials::of(request).user));
+            }
             return Err(Status::unauthenticated(REFUSAL));
         }
         Visitor::of(request).into_iter().for_each(Visitor::authenticate);

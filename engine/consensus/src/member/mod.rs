@@ -99,6 +99,9 @@ pub trait Host: Send + Sync + 'static {
     /// True if a node without the cluster's secret may join with this user and password. Either may be empty.
     fn admits(&self, user: &[u8], password: &[u8]) -> bool;
 
+    /// Reports a failed login on the cluster port. `user` is `None` if the peer's certificate was refused.
+    fn note_failed_login(&self, from: std::net::IpAddr, user: Option<&[u8]>);
+
     /// Whether this node, while it is alone, can join or admit another and keep its keys. `None` until it has loaded
     /// them.
     fn may_join(&self) -> Option<Result<(), String>>;

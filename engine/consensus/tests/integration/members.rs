@@ -103,6 +103,8 @@ impl Host for FakeHost {
         password == PASSWORD.as_bytes()
     }
 
+    fn note_failed_login(&self, _: std::net::IpAddr, _: Option<&[u8]>) {}
+
     fn new_secret(&self) -> String {
         format!("the secret of {}", self.describe().id)
     }

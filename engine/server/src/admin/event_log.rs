@@ -160,6 +160,7 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
     let closed = |why: &str| warn!("closed {example}: {why}{more}");
     match incident {
         Incident::WrongPassword => warn!("wrong password from {example}{more}"),
+        Incident::UnknownCertificate => warn!("the certificate of {example} names no enabled user{more}; see ACL LOG"),
         Incident::MemoryFull => warn!("-OOM for a write: maxmemory is reached ({limit} MiB, {policy}){more}"),
         Incident::QueueEvicted => warn!(
             "evicted a list, stream or sorted set: if it was a job queue, its jobs are lost; \

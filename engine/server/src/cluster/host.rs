@@ -397,6 +397,12 @@ impl Host for ServerHost {
         self.parts.live.acl().admits_node(user, password, masterauth.expose())
     }
 
+    fn note_failed_login(&self, from: std::net::IpAddr, user: Option<&[u8]>) {
+        let credential = if user.is_some() { cache::Credential::Password } else { cache::Credential::Certificate };
+        let (name, address) = (user.unwrap_or_default(), &from.to_string());
+        self.parts.live.note_failed_login(cache::FailedLogin { credential, port: "cluster-port", name, address });
+    }
+
     fn may_join(&self) -> Option<Result<(), String>> {
         self.parts.clustering.stats().may_join()
     }

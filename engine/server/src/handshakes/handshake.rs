@@ -29,8 +29,7 @@ pub enum Step {
     Complete,
     /// The peer left before it began.
     Abandoned,
-    /// The text says why, for the log.
-    Failed(String),
+    Failed(io::Error),
 }
 
 /// A connection that no core serves yet.
@@ -88,7 +87,7 @@ impl Handshake {
                     Step::Blocked
                 }
             }
-            Err(error) => Step::Failed(error.to_string()),
+            Err(error) => Step::Failed(error),
         }
     }
 
@@ -102,7 +101,7 @@ impl Handshake {
         // A ring expects sockets as its own accept creates them.
         self.stream.set_nonblocking(false).ok()?;
         let (session, is_tls_port) = (self.session?, self.service == Service::Clients);
-        let user_names = user_field.filter(|_| is_tls_port).map(|field| session.peer_names(field)).unwrap_or_default();
+        let user_names = user_field.filter(|_| is_tls_port).and_then(|field| session.peer_names(field));
         let (socket, _) = self.stream.into_parts()?;
         Some(TlsClient { socket, session, listener: self.listener, is_tls_port, user_names, input: self.plaintext })
     }

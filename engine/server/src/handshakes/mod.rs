@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 
-use cache::{Incident, Incidents};
+use cache::{Credential, FailedLogin, Incident, Incidents};
 use environment::monotonic_ns;
 use reactor::{CoreMessage, Listener, Loads, RESERVE, Upgrade, UpgradeSink, WakingSender};
 use rustix::buffer::spare_capacity;
@@ -252,7 +252,13 @@ impl Handshaker {
         let is_over = !matches!(step, Step::Waiting | Step::Blocked);
         match (step, is_over.then(|| self.pending.remove(number)).flatten()) {
             (Step::Complete, Some(handshake)) => self.hand_over(handshake),
-            (Step::Failed(why), Some(handshake)) => self.note_failure(&handshake, &why),
+            (Step::Failed(error), Some(handshake)) => {
+                if tls::Failure::inside(&error).is_some_and(|it| it.is_of_certificate()) {
+                    let (credential, address) = (Credential::Certificate, &handshake.peer.to_string());
+                    self.parts.live.note_failed_login(FailedLogin { credential, port: "tls", name: b"", address });
+                }
+                self.note_failure(&handshake, &error.to_string());
+            }
             _ if self.pending.is_slow(number) => self.close_excess(),
             _ => {}
         }

@@ -27,3 +27,4 @@ mod trainer;
 mod umask;
 pub mod uring;
 pub(crate) mod worker;
+mod writers;

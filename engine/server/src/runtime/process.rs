@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use durability::persistence::{data_files, key_file};
 use durability::ssd;
@@ -21,7 +22,7 @@ use crate::runtime::node::{Node, glommio};
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::reload::Reloader;
 use crate::runtime::start::print_error;
-use crate::runtime::{check, placement, umask, uring};
+use crate::runtime::{check, placement, umask, uring, writers};
 
 /// Why the server did not start, or had to stop.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ pub fn main() -> Result<(), Failure> {
     }
     let (facts, environment) = (host_facts()?, Environment { variables: std::env::vars_os().collect(), matching });
     let loaded = match settings::load(args, &environment, &read_file, &facts).map_err(|error| error.to_string())? {
-        Startup::Run(loaded) => *loaded,
+        Startup::Run(loaded) => with_whole_acl_file(*loaded)?,
         Startup::Check { loaded, is_offline } => return Ok(check(&loaded, is_offline)?),
         Startup::HealthCheck(settings) => return Ok(check::health(&settings)?),
         Startup::Draft { table, dsn } => {
@@ -83,6 +84,24 @@ pub fn main() -> Result<(), Failure> {
     });
     logs.finish();
     ended
+}
+
+/// Waits for a process that is writing the ACL file, and then reads that file again.
+fn with_whole_acl_file(mut loaded: Loaded) -> Result<Loaded, String> {
+    const POLL_EVERY: Duration = Duration::from_millis(100);
+    const POLLS_MAX: u32 = 300;
+    let Some(path) = loaded.settings.aclfile.clone().filter(|path| path.is_file()) else { return Ok(loaded) };
+    for poll in 0.. {
+        let Some(id) = writers::find_writer(&path) else { break };
+        let what = format!("process {id} is still writing the ACL file {}", path.display());
+        match poll {
+            0 => print_error(&format!("waiting, because {what}")),
+            POLLS_MAX => return Err(format!("{what}; let it close the file first")),
+            _ => environment::Environment::default().sleep(POLL_EVERY),
+        }
+    }
+    loaded.reread_acl_file().map_err(|error| error.to_string())?;
+    Ok(loaded)
 }
 
 /// Starts all threads, and returns when they have stopped.

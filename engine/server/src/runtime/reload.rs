@@ -18,6 +18,9 @@ use durability::ssd::Storage;
 use read_through::OriginThread;
 use settings::{LiveSettings, Settings, read_file, read_origins};
 
+use super::writers::{WriteWatch, find_writer};
+
+const STILL_OPEN: &str = "the file is still being written; it is applied when it is closed, or by ACL LOAD";
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// How long changed files must stay as they are.
 const SETTLE_FOR: Duration = Duration::from_millis(500);
@@ -33,6 +36,7 @@ struct Source {
     reload: fn(&Reloader, &Settings, &mut Vec<String>) -> Result<bool, String>,
 }
 
+const ACL_FILE: &str = "aclfile";
 const TLS: &str = "TLS";
 const ORIGINS: &str = "origins";
 
@@ -57,7 +61,7 @@ const SOURCES: [Source; 9] = [
         reload: |it, _, warnings| it.live.reread_cluster_password(warnings),
     },
     Source {
-        name: "aclfile",
+        name: ACL_FILE,
         texts: ["users", "loaded new users from aclfile"],
         paths: |_, settings| Vec::from_iter(settings.aclfile.clone()),
         reload: |it, _, _| it.live.reread_users(),
@@ -138,6 +142,7 @@ struct Followed {
     stamps: Vec<Stamp>,
     has_changed: bool,
     has_failed: bool,
+    writes: Option<WriteWatch>,
 }
 
 /// The parts of the server that files can change.
@@ -154,7 +159,9 @@ impl Reloader {
         let mut all = Vec::from_iter(SOURCES.iter().map(|source| {
             let stamps = stamps((source.paths)(self, &settings));
             let has_changed = stamps.iter().flatten().any(|[changed_ms, ..]| *changed_ms > started_ms);
-            Followed { source, stamps, has_changed, has_failed: false }
+            let mut writes = (source.name == ACL_FILE && !stamps.is_empty()).then(WriteWatch::new).flatten();
+            writes.as_mut().zip(settings.aclfile.as_ref()).map(|(writes, path)| writes.is_being_written(path));
+            Followed { source, stamps, has_changed, has_failed: false, writes }
         }));
         let mut checked_s = started_ms / 1000;
         loop {
@@ -196,12 +203,17 @@ impl Reloader {
             followed.has_failed = false;
             return;
         }
+        let watched = followed.writes.as_mut().zip(settings.aclfile.as_ref());
+        let is_open = watched.is_some_and(|(writes, path)| writes.is_being_written(path));
         let is_due = is_signal || is_settled && (had_changed || followed.has_failed);
         if !is_due {
             return;
         }
         let (mut warnings, cause) = (Vec::new(), if is_signal { "SIGHUP" } else { "a file has changed" });
-        let outcome = reload(self, settings, &mut warnings);
+        // The watch misses a write that began before it did.
+        let has_writer = |path: &PathBuf| followed.source.name == ACL_FILE && find_writer(path).is_some();
+        let is_open = is_open || settings.aclfile.as_ref().is_some_and(has_writer);
+        let outcome = if is_open { Err(STILL_OPEN.to_owned()) } else { reload(self, settings, &mut warnings) };
         match &outcome {
             Ok(true) => tracing::info!("{cause}: {done}"),
             Err(why) if is_signal || had_changed => tracing::warn!("{cause}: keeping the old {content}: {why}"),

@@ -54,10 +54,10 @@ fn a_session_knows_the_names_of_its_peer() {
     let authority = Authority::default();
     let (server, client) = (authority.issue("server").options(), authority.issue("app").options());
     let [session, _] = handshake(&server, Service::Clients, &client).unwrap();
-    let names = [NameField::CommonName, NameField::Dns, NameField::Uri].map(|field| session.peer_names(field));
+    let names = [NameField::CommonName, NameField::Dns, NameField::Uri].map(|field| session.peer_names(field).unwrap());
     assert_eq!(names, [["app"], ["app.example"], ["spiffe://test/app"]]);
     let [session, _] = handshake(&server, Service::Http, &client).unwrap();
-    assert_eq!(session.peer_names(NameField::CommonName), [""; 0]);
+    assert_eq!(session.peer_names(NameField::CommonName), None);
 }
 
 #[test]

@@ -399,9 +399,10 @@ mod tests {
         rig.switch_client();
         let client = rig.node().client;
         let client = rig.client_index(client);
-        assert_eq!(["old", "none", "(node)"].map(|name| rig.cache().log_in_as(client, name)), [false; 3]);
+        rig.cache().log_in_as(client, &["old", "none", "(node)"].map(String::from));
         rig.check(&[("ACL WHOAMI", "-NOAUTH Authentication required.")]);
-        assert!(rig.cache().log_in_as(client, "app"));
+        rig.cache().log_in_as(client, &["old", "app"].map(String::from));
+        assert_eq!(rig.cache().report().counters.acl_denied_certificate, 1);
         rig.check(&[
             ("ACL WHOAMI", "'app'"),
             ("PING", "-NOPERM User app has no permissions to run the 'ping' command"),

@@ -98,6 +98,7 @@ pub(crate) const CONFIG_RESETSTAT: Spec = Spec {
 pub(crate) fn resetstat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     cache.gather_ok(call.command, reply, |cache| {
         cache.statistics = Statistics::default();
+        cache.acl.shared.reset_failed_login_counts();
         cache.shards.reset_removal_counts();
         cache.server_info_at_reset = cache.server_info.clone();
         cache.primary_role.reset_stats();

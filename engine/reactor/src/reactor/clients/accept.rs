@@ -97,8 +97,7 @@ pub fn admit_tls<R: Ring>(core: &mut Core, ring: &mut R, arrived: TlsClient, oth
         Some(rejection) => reject(core, ring, socket, listener.protocol, &peer, rejection),
         None => {
             let client = open_session(core, ring, socket, &listener, &peer, is_tls_port);
-            // Without a matching user, the client starts like one that has no certificate.
-            _ = user_names.iter().any(|name| core.cache.log_in_as(client, name));
+            user_names.inspect(|names| core.cache.log_in_as(client, names));
             Some(core.cache.session(client).connection)
         }
     };

@@ -30,8 +30,8 @@ pub struct TlsClient {
     pub listener: Listener,
     /// False if it began TLS on a plain port.
     pub is_tls_port: bool,
-    /// The names in its certificate that may be users.
-    pub user_names: Vec<String>,
+    /// The names in its certificate, if it has one and logs in with it.
+    pub user_names: Option<Vec<String>>,
     /// Requests that have been decrypted already.
     pub input: Vec<u8>,
 }

@@ -10,10 +10,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cache::config::Renames;
-use cache::{Command, Config, Incident, Incidents, KeyReport, LargeKey, Login};
+use cache::{Command, Config, Credential, FailedLogin, Incident, Incidents, KeyReport, LargeKey, Login};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
-use reactor::{Clock, HostClock};
 use status::text::printable;
 use status::{ClientEntry, CommandEntry, HotKey, KeyLists, Permitted, WaitEntry};
 
@@ -35,9 +34,8 @@ pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAdd
     // Both the name and the password may contain colons.
     let colons = (0..pair.len()).filter(|at| pair[*at] == b':').take(NAME_COLONS_MAX + 1);
     let splits: Vec<_> = colons.map(|at| (if at == 0 { b"default" } else { &pair[..at] }, &pair[at + 1..])).collect();
-    let (acl, settings) = (endpoints.process.live.acl(), endpoints.process.live.settings());
-    let (is_open_locally, log_len_max) = (settings.port != 0, settings.acllog_max_len as usize);
-    drop(settings);
+    let live = &endpoints.process.live;
+    let (acl, is_open_locally) = (live.acl(), live.settings().port != 0);
     let logins = splits.iter().rev().filter_map(|(name, password)| acl.log_in(name, password));
     let Some(login) = logins.min_by_key(Login::is_nopass) else {
         // Any longer name may include a part of the password.
@@ -46,7 +44,8 @@ pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAdd
         incidents.note(Incident::WrongPassword, || peer.to_string());
         endpoints.process.incidents.add(&mut incidents);
         endpoints.samples.borrow_mut().failed_logins += 1;
-        acl.log_failed_login(name, &peer.to_string(), HostClock::default().now().unix_ms, log_len_max);
+        let (credential, address) = (Credential::Password, &peer.to_string());
+        live.note_failed_login(FailedLogin { credential, port: "dashboard", name, address });
         return Err(unauthorized("wrong user name or password, or the user is disabled"));
     };
     if login.is_nopass() && !(is_open_locally && is_local(headers, peer)) {

@@ -64,7 +64,7 @@ pub struct Samples {
     pub history: History,
     /// The last hour of all nodes together; empty on a standalone server.
     pub cluster_history: History,
-    /// Failed logins to the dashboard, which no core sees.
+    /// Failed logins to the dashboard.
     pub failed_logins: u64,
     /// The part of `maxmemory` that items cannot have.
     pub overhead: advisor::Overhead,
@@ -187,7 +187,7 @@ impl Sampler {
             ssd: self.rates.ssd(&report, now.mono_us),
             certificates: info.certificates.iter().map(certificate).collect(),
             late: self.rates.late_ticks(&info.tick, now.mono_us),
-            errors: self.rates.errors(samples.failed_logins, now.mono_us),
+            errors: self.rates.errors(now.mono_us),
             ..Status::default()
         })
     }

@@ -203,10 +203,9 @@ impl Rates {
         LateTicks { count, causes, command }
     }
 
-    /// The recent failures, given the dashboard's own count of failed logins.
-    pub fn errors(&mut self, dashboard_logins: u64, now_us: u64) -> Errors {
-        let [out_of_memory, no_replicas, logins, denied] = self.failures;
-        self.errors.add([out_of_memory, no_replicas, logins + dashboard_logins, denied], now_us);
+    /// The recent failures.
+    pub fn errors(&mut self, now_us: u64) -> Errors {
+        self.errors.add(self.failures, now_us);
         let ([out_of_memory, no_replicas, ..], [.., failed_logins, denied]) =
             (self.errors.sum(SHORT_US, now_us), self.errors.sum(LONG_US, now_us));
         Errors { out_of_memory, no_replicas, failed_logins, denied }
