@@ -167,9 +167,9 @@ impl Episode<'_> {
         let refusal = self.history.refusals.iter().rfind(|it| (it.0, it.1) == (tag, shard[0])).map(|it| &it.2);
         if !shard.contains(&failed) {
             // A leader whose heartbeats still arrive is replaced only after the leases have expired.
-            let is_slow = |it: &Fault| {
-                matches!(it.kind, Kind::Network(..)) && it.kind.delay() >= Some(self.cluster.shortest_lease() * 4 / 10)
-            };
+            // A smaller delay shortens the leases, so that they expire during the election after another fault.
+            let delay_max = self.cluster.shortest_lease() * if self.faults.len() == 1 { 40 } else { 5 } / 100;
+            let is_slow = |it: &Fault| matches!(it.kind, Kind::Network(..)) && it.kind.delay() >= Some(delay_max);
             // So is one whose timeout is much shorter than that of the voters.
             let is_hasty = self.cluster.shortest_lease() * 2 < self.cluster.settings.lease;
             (self.before.leader != Some(failed) || !is_hasty && !self.faults.iter().any(is_slow)).then_some(())?;
