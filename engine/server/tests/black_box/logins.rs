@@ -61,7 +61,8 @@ fn a_certificate_without_a_user_or_of_another_ca_is_reported() {
     let mut admin = server.client();
     exchange(&mut tls::open(port, &authority.issue("nobody")), b"PING\r\n", b"+PONG\r\n");
     check_reports(&mut server, &mut admin, [field, "nobody", "names no enabled user"]);
-    let stranger = Authority::default().issue("stranger");
+    let other = Authority::default();
+    let stranger = other.issue("stranger");
     let options = ::tls::Options { ca_file: files.options().ca_file, ..stranger.options() };
     assert!(tls::ping(port, &options).is_err());
     check_reports(&mut server, &mut admin, [field, "tls-cert", "TLS error with"]);
