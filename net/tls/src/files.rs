@@ -132,9 +132,10 @@ impl Source<'_> {
             KeyError::UnsupportedEncryption => {
                 self.error("has an unsupported encryption; convert it with: openssl pkey -aes256 -in OLD -out NEW")
             }
-            KeyError::Unsupported => {
-                self.error("has an unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519")
-            }
+            KeyError::Unsupported => self.error(
+                "has an unsupported key; use RSA with 2048, 3072 or 4096 bits and the exponent 65537, \
+                 or P-256, P-384, P-521 or Ed25519",
+            ),
             KeyError::Mismatch => self.error(format_args!(
                 "is not the key of {} {}; name the two that belong together",
                 of.0,

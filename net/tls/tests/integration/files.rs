@@ -182,6 +182,7 @@ fn errors_name_the_cause_and_never_the_passphrase() {
         ("convert pkey -aes256", None, "needs a passphrase"),
         ("convert ec -aes256", None, "needs a passphrase"),
         ("convert pkey -aes256", Some("mistyped"), "correct tls-key-file-pass"),
+        ("key leaf rsa:2560", None, "use RSA with 2048, 3072 or 4096 bits"),
         ("mid '' $PAST", None, "depends on a CA that has expired"),
         ("key mid ed448; mid; lists root mid", None, "\"mid\", which depends on an unsupported key"),
     ] {
