@@ -81,6 +81,11 @@ pub(crate) fn encode(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     Some([vec![tag], Length::try_from(contents.len()).ok()?.to_der().ok()?, contents].concat())
 }
 
+/// A length as TLS encodes it.
+pub(crate) fn big_endian(bytes: &[u8]) -> usize {
+    bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte))
+}
+
 /// A section of a PEM file.
 pub(crate) struct Section {
     pub label: String,

@@ -8,14 +8,18 @@ use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection};
 use testkit::Authority;
-use tls::{Config, Options, Service, Session, Target};
+use tls::{ClientAuth, Config, Options, Service, Session, Target};
 
 use crate::matrix::Setup;
 use crate::sessions::handshake;
 
 /// Returns the server's session, or its error.
 fn admit(server: &Config, client: &ClientConfig) -> Result<Session, String> {
-    let mut client = ClientConnection::new(Arc::new(client.clone()), Config::server_name("")).unwrap();
+    admit_at("", server, client)
+}
+
+fn admit_at(host: &str, server: &Config, client: &ClientConfig) -> Result<Session, String> {
+    let mut client = ClientConnection::new(Arc::new(client.clone()), Config::server_name(host)).unwrap();
     let mut server = server.accept(Service::Clients).unwrap();
     while server.is_handshaking() {
         let (mut request, mut reply) = (Vec::new(), Vec::new());
@@ -92,6 +96,25 @@ fn a_ticket_does_not_outlive_the_removal_of_its_ca() {
         assert_eq!([(); 2].map(|()| admit(&before, &client).unwrap().is_resumed()), [false, true]);
         std::fs::write(&files.ca, new.pem()).unwrap();
         assert!(admit(&Config::load(&options).unwrap(), &client).unwrap_err().contains("not signed by a valid CA"));
+    }
+}
+
+/// Fails if rustls changes the format of a session's state, which `tickets.rs` reads.
+#[test]
+fn sessions_resume_with_and_without_a_certificate_and_a_server_name() {
+    let authority = Authority::default();
+    for protocols in ["TLSv1.2", "TLSv1.3"] {
+        for (client_auth, host) in
+            [ClientAuth::No, ClientAuth::Required].into_iter().flat_map(|it| [(it, ""), (it, "a")])
+        {
+            let (protocols, session_timeout) = (protocols.to_owned(), testkit::WAIT_TIMEOUT);
+            let options = Options { protocols, client_auth, session_timeout, ..authority.issue("both").options() };
+            let config = Config::load(&options).unwrap();
+            let mut client = presenting(&config, |_| ());
+            client.resumption = Resumption::default();
+            let resumed = [(); 3].map(|()| admit_at(host, &config, &client).unwrap().is_resumed());
+            assert_eq!(resumed, [false, true, true], "{options:?} {host}");
+        }
     }
 }
 
