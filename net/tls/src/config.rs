@@ -14,7 +14,7 @@ use crate::certificate::{Side, Validity};
 use crate::files::{self, Identity};
 use crate::tickets::Tickets;
 use crate::trust::Trust;
-use crate::{ClientAuth, Failure, LoadError, Options, Session, suites};
+use crate::{ClientAuth, Failure, LoadError, Options, Session, sni, suites};
 
 /// The ALPN protocol by which a cluster bus proves that its node also accepts TLS on its client port.
 pub const LINK_TLS_PROTOCOL: &[u8] = b"pinion-link-tls";
@@ -60,6 +60,8 @@ pub struct Expiries {
 pub struct Config {
     /// Indexed by [`Service`].
     incoming: [Arc<ServerConfig>; 3],
+    /// For [`Service::Clients`], if rustls refuses the server name that a client sends.
+    any_server_name: Arc<ServerConfig>,
     /// Indexed by [`Target`].
     outgoing: [Arc<ClientConfig>; 3],
     /// When its certificates expire.
@@ -98,10 +100,17 @@ impl Config {
             client.iter().try_for_each(|it| it.check(&peers.trust, Side::Client, now))?;
         }
         let [server, client] = [server, client].map(|identity| Arc::new(OwnKey(identity.map(|it| it.key))));
-        let mut clients = parts.incoming(&server, &versions, options.client_auth);
-        if let Some(tickets) = Tickets::new(options.session_timeout).filter(|_| !options.session_timeout.is_zero()) {
-            (clients.ticketer, clients.send_tls13_tickets) = (Arc::new(tickets), 1);
-        }
+        let mut restoring = Parts { provider: &Arc::new(sni::restoring(&provider)), ..parts.clone() };
+        restoring.trust.restores_hello = true;
+        let tickets =
+            Tickets::new(options.session_timeout).filter(|_| !options.session_timeout.is_zero()).map(Arc::new);
+        let [clients, any_server_name] = [&parts, &restoring].map(|parts| {
+            let mut config = parts.incoming(&server, &versions, options.client_auth);
+            if let Some(tickets) = &tickets {
+                (config.ticketer, config.send_tls13_tickets) = (Arc::<Tickets>::clone(tickets), 1);
+            }
+            config
+        });
         let mut nodes = peers.incoming(&server, &[&TLS13], ClientAuth::Required);
         nodes.alpn_protocols = vec![LINK_TLS_PROTOCOL.to_vec(), HTTP_2.to_vec()];
         let incoming = [clients, parts.incoming(&server, &versions, ClientAuth::No), nodes];
@@ -110,7 +119,8 @@ impl Config {
             peers.outgoing(&client, &[&TLS13], &[HTTP_2]),
             peers.outgoing(&client, &[&TLS13], &[LINK_TLS_PROTOCOL, HTTP_2]),
         ];
-        Ok(Config { incoming: incoming.map(Arc::new), outgoing: outgoing.map(Arc::new), expiries, lifetimes })
+        let (incoming, outgoing) = (incoming.map(Arc::new), outgoing.map(Arc::new));
+        Ok(Config { incoming, any_server_name: Arc::new(any_server_name), outgoing, expiries, lifetimes })
     }
 
     /// For each of the `expiries`, the whole validity period of that certificate, in seconds.
@@ -123,7 +133,8 @@ impl Config {
     /// # Errors
     /// The system provides no random numbers.
     pub fn accept(&self, service: Service) -> Result<Session, Failure> {
-        ServerConnection::new(self.for_incoming(service)).map(|it| Session::new(it.into())).map_err(Failure)
+        let fallback = (service == Service::Clients).then(|| Arc::clone(&self.any_server_name));
+        ServerConnection::new(self.for_incoming(service)).map(|it| Session::new(it.into(), fallback)).map_err(Failure)
     }
 
     /// Begins the client's side of a session. If `host` is a DNS name it is sent as SNI, but it is not verified.
@@ -132,7 +143,7 @@ impl Config {
     /// The system provides no random numbers.
     pub fn connect(&self, target: Target, host: &str) -> Result<Session, Failure> {
         let connection = ClientConnection::new(self.for_outgoing(target), Config::server_name(host));
-        connection.map(|it| Session::new(it.into())).map_err(Failure)
+        connection.map(|it| Session::new(it.into(), None)).map_err(Failure)
     }
 
     /// The configuration for a caller that runs rustls itself.

@@ -24,6 +24,7 @@ mod options;
 mod paths;
 mod session;
 mod signatures;
+mod sni;
 mod suites;
 mod tickets;
 mod trust;

@@ -3,11 +3,12 @@
 //! Invariant: ciphertext must be sent in the order in which the methods have appended it.
 
 use std::io::{self, BufRead, IoSlice, Write};
+use std::sync::Arc;
 
-use rustls::{Connection, Error, HandshakeKind};
+use rustls::{Connection, Error, HandshakeKind, ServerConfig, ServerConnection};
 
 use crate::certificate::Certificate;
-use crate::{Failure, NameField};
+use crate::{Failure, NameField, sni};
 
 /// The most input that rustls holds back: one handshake message.
 const INCOMPLETE_BYTES_MAX: usize = 64 * 1024;
@@ -16,41 +17,38 @@ const INCOMPLETE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct Session {
     connection: Connection,
+    /// `None` once no ClientHello needs attention.
+    hello: Option<Box<Hello>>,
     incomplete_bytes: usize,
     has_peer_closed: bool,
 }
 
+/// How a server treats the start of a client's input. [`sni`] has the reasons.
+#[derive(Debug)]
+enum Hello {
+    /// Keeps the input, to start again with `fallback` if rustls refuses the server name.
+    Kept { input: Vec<u8>, fallback: Arc<ServerConfig> },
+    /// The handshake has started again.
+    Filtered(sni::Filter),
+}
+
 impl Session {
-    pub(crate) fn new(mut connection: Connection) -> Session {
+    pub(crate) fn new(mut connection: Connection, fallback: Option<Arc<ServerConfig>>) -> Session {
         // Callers bound what they seal, and `seal` drains the buffer at once.
         connection.set_buffer_limit(None);
-        Session { connection, incomplete_bytes: 0, has_peer_closed: false }
+        let hello = fallback.map(|fallback| Box::new(Hello::Kept { input: Vec::new(), fallback }));
+        Session { connection, hello, incomplete_bytes: 0, has_peer_closed: false }
     }
 
     /// Consumes `ciphertext`, and appends the contents of all complete records to `plaintext`.
     ///
     /// # Errors
     /// The session has ended. `take_output` then yields an alert for the peer.
-    pub fn open(&mut self, mut ciphertext: &[u8], plaintext: &mut Vec<u8>) -> Result<(), Failure> {
-        let general = |error: io::Error| Failure(Error::General(error.to_string()));
-        while !ciphertext.is_empty() && !self.has_peer_closed {
-            let was_handshaking = self.connection.is_handshaking();
-            self.incomplete_bytes += self.connection.read_tls(&mut ciphertext).map_err(general)?;
-            let state = self.connection.process_new_packets().map_err(Failure)?;
-            let (mut left, mut reader) = (state.plaintext_bytes_to_read(), self.connection.reader());
-            if left > 0 || was_handshaking {
-                self.incomplete_bytes = 0;
-            }
-            while left > 0 {
-                let record = reader.fill_buf().map_err(general)?;
-                let count = record.len();
-                plaintext.extend_from_slice(record);
-                reader.consume(count);
-                left -= count;
-            }
-            self.has_peer_closed = state.peer_has_closed();
+    pub fn open(&mut self, ciphertext: &[u8], plaintext: &mut Vec<u8>) -> Result<(), Failure> {
+        match self.hello.take() {
+            None => self.read(ciphertext, plaintext),
+            Some(hello) => self.read_hello(*hello, ciphertext, plaintext),
         }
-        Ok(())
     }
 
     /// Encrypts the concatenation of `parts`, and appends the records to `ciphertext`.
@@ -104,5 +102,57 @@ impl Session {
     pub fn peer_names(&self, field: NameField) -> Option<Vec<String>> {
         let leaf = self.connection.peer_certificates().and_then(|chain| Certificate::parse(chain.first()?));
         leaf.map(|leaf| leaf.names(field))
+    }
+
+    #[cold]
+    fn read_hello(&mut self, hello: Hello, ciphertext: &[u8], plaintext: &mut Vec<u8>) -> Result<(), Failure> {
+        match hello {
+            Hello::Kept { mut input, fallback } => {
+                let result = self.read(ciphertext, plaintext);
+                if self.connection.handshake_kind().is_some() {
+                    return result;
+                }
+                input.extend_from_slice(ciphertext);
+                if result.as_ref().is_err_and(|failure| sni::may_have_caused(&failure.0)) {
+                    *self = Session::new(ServerConnection::new(fallback).map_err(Failure)?.into(), None);
+                    return self.read_hello(Hello::Filtered(sni::Filter::default()), &input, plaintext);
+                }
+                self.hello = (input.len() <= sni::HELD_BYTES_MAX).then(|| Box::new(Hello::Kept { input, fallback }));
+                result
+            }
+            Hello::Filtered(mut filter) => {
+                let mut passed = Vec::new();
+                let is_needed = filter.pass(ciphertext, &mut passed);
+                self.read(&passed, plaintext)?;
+                // No second ClientHello follows, and an encrypted message could look like one.
+                if matches!(self.connection.handshake_kind(), Some(HandshakeKind::Full | HandshakeKind::Resumed)) {
+                    return self.read(&filter.into_held(), plaintext);
+                }
+                self.hello = is_needed.then(|| Box::new(Hello::Filtered(filter)));
+                Ok(())
+            }
+        }
+    }
+
+    fn read(&mut self, mut ciphertext: &[u8], plaintext: &mut Vec<u8>) -> Result<(), Failure> {
+        let general = |error: io::Error| Failure(Error::General(error.to_string()));
+        while !ciphertext.is_empty() && !self.has_peer_closed {
+            let was_handshaking = self.connection.is_handshaking();
+            self.incomplete_bytes += self.connection.read_tls(&mut ciphertext).map_err(general)?;
+            let state = self.connection.process_new_packets().map_err(Failure)?;
+            let (mut left, mut reader) = (state.plaintext_bytes_to_read(), self.connection.reader());
+            if left > 0 || was_handshaking {
+                self.incomplete_bytes = 0;
+            }
+            while left > 0 {
+                let record = reader.fill_buf().map_err(general)?;
+                let count = record.len();
+                plaintext.extend_from_slice(record);
+                reader.consume(count);
+                left -= count;
+            }
+            self.has_peer_closed = state.peer_has_closed();
+        }
+        Ok(())
     }
 }

@@ -11,8 +11,8 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, Si
 
 use crate::certificate::{Certificate, Side};
 use crate::failure::Fault;
-use crate::paths;
 use crate::signatures::SCHEMES;
+use crate::{paths, sni};
 
 /// With more CAs than this, their names are not sent to clients. A system's bundle would add tens of kilobytes to
 /// every handshake.
@@ -29,12 +29,20 @@ pub(crate) struct Trust {
     pub expected_names: Vec<String>,
     /// A client without a certificate is rejected.
     pub is_mandatory: bool,
+    /// The handshake is behind a [`sni::Filter`].
+    pub restores_hello: bool,
 }
 
 impl Trust {
     pub fn new(listed: Vec<Certificate>) -> Trust {
         let hints = listed.iter().filter(|_| listed.len() <= HINTS_MAX).map(|it| it.subject.encoded.clone().into());
-        Trust { hints: hints.collect(), listed: listed.into(), expected_names: Vec::new(), is_mandatory: true }
+        Trust {
+            hints: hints.collect(),
+            listed: listed.into(),
+            expected_names: Vec::new(),
+            is_mandatory: true,
+            restores_hello: false,
+        }
     }
 
     pub fn check(&self, side: Side, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Fault> {
@@ -76,7 +84,9 @@ macro_rules! signature_checks {
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            check_handshake(message, leaf, signed, false)
+            // In this version a client signs the messages themselves, not their hash.
+            let restored = self.restores_hello.then(|| sni::restore(message));
+            check_handshake(restored.as_deref().unwrap_or(message), leaf, signed, false)
         }
 
         fn verify_tls13_signature(

@@ -5,4 +5,5 @@
 mod files;
 mod matrix;
 mod peers;
+mod server_names;
 mod sessions;
