@@ -4,13 +4,14 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use der::{AnyRef, Decode, Encode, Length, Reader, SliceReader};
+use der::{Decode, Encode, Length, Reader, SliceReader, Tag};
 
 pub(crate) const BOOLEAN: u8 = 0x01;
 pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const BIT_STRING: u8 = 0x03;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OID: u8 = 0x06;
+pub(crate) const UNIVERSAL_STRING: u8 = 0x1c;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
 /// The constructed field `[0]`; add the number of another.
@@ -37,10 +38,18 @@ impl<'a> Fields<'a> {
     }
 
     pub fn any(&mut self) -> Option<Value<'a>> {
-        let encoded = SliceReader::new(self.0).ok()?.tlv_bytes().ok()?;
-        let value = Value { tag: *encoded.first()?, contents: AnyRef::from_der(encoded).ok()?.value(), encoded };
-        self.0 = self.0.get(encoded.len()..)?;
-        Some(value)
+        let mut reader = SliceReader::new(self.0).ok()?;
+        let tag = *self.0.first()?;
+        // `der` has no tag for this type.
+        if tag == UNIVERSAL_STRING {
+            reader.read_byte().ok()?;
+        } else {
+            Tag::decode(&mut reader).ok()?;
+        }
+        let length = Length::decode(&mut reader).ok()?;
+        let contents = reader.read_slice(length).ok()?;
+        let encoded = self.0.split_off(..usize::try_from(reader.position()).ok()?)?;
+        Some(Value { tag, contents, encoded })
     }
 
     pub fn value(&mut self, tag: u8) -> Option<Value<'a>> {

@@ -4,7 +4,7 @@
 
 use std::mem::discriminant;
 
-use crate::encoding::{FIELD, Fields, OID, SEQUENCE, SET, Value};
+use crate::encoding::{FIELD, Fields, OID, SEQUENCE, SET, UNIVERSAL_STRING, Value};
 
 pub(crate) const COMMON_NAME: &[u8] = b"\x55\x04\x03";
 pub(crate) const EMAIL_ADDRESS: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x09\x01";
@@ -68,6 +68,10 @@ fn text(value: Value<'_>) -> Option<String> {
         (0x0c | 0x13 | 0x16 | 0x1a, _) => utf8(),
         // TeletexString, which is Latin-1 in practice.
         (0x14, _) => utf8().or_else(|| Some(value.contents.iter().copied().map(char::from).collect())),
+        (UNIVERSAL_STRING, _) => match value.contents.as_chunks() {
+            (units, []) => units.iter().copied().map(u32::from_be_bytes).map(char::from_u32).collect(),
+            _ => None,
+        },
         // BMPString.
         (0x1e, (units, [])) => {
             char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
