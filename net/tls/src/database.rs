@@ -120,7 +120,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 /// As in libpq, the common name counts only if there is no alternative name of the host's kind.
-fn is_issued_for(certificate: &Certificate, host: &str) -> bool {
+pub(crate) fn is_issued_for(certificate: &Certificate, host: &str) -> bool {
     let (mut names, addresses) = (certificate.names(NameField::Dns), certificate.addresses());
     let address = host.parse::<IpAddr>().ok();
     if if address.is_some() { addresses.is_empty() } else { names.is_empty() } {

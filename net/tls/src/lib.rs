@@ -26,6 +26,8 @@ mod session;
 mod signatures;
 mod sni;
 mod suites;
+#[doc(hidden)]
+pub mod testing;
 mod tickets;
 mod trust;
 
