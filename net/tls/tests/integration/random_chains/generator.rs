@@ -21,7 +21,7 @@ const HOSTS: &[&str] = &[
     "c.b.a.test",
     "*.a.test",
     "*.b.a.test",
-    "ba.test",
+    "bba.test",
     "b.test",
     "test",
     "*.test",
