@@ -154,7 +154,8 @@ impl Generator {
                 others.push(self.certificate(path[..at].last(), Some((&authority.subject, authority.key)), true));
             }
             if self.chance(3) {
-                others.push(self.certificate(path[..at].last(), Some((&authority.subject, SPARE_KEY)), true));
+                let key = if self.allows("CA with a new key") { SPARE_KEY } else { authority.key };
+                others.push(self.certificate(path[..at].last(), Some((&authority.subject, key)), true));
             }
             if self.chance(6) {
                 let root = self.certificate(None, None, true);

@@ -33,6 +33,10 @@ const DIFFERENCES: &[(&str, &[&str])] = &[
     ("issuer's serial number", &[ACCEPTED]),
     // OpenSSL takes such a certificate for a root, or confuses it with its issuer.
     ("reused name without key identifiers", &[ACCEPTED]),
+    // A path may lead through a sent copy of the root that has no key identifier, and on to the listed root.
+    ("wrong key identifier", &[ACCEPTED]),
+    // If a listed certificate names a listed issuer, that issuer must have signed it. Sent ones are not tried.
+    ("CA with a new key", &["UnknownIssuer"]),
     // Pinion finds the host as RFC 3986 defines it, and refuses an address. OpenSSL 3.0 ends it at the first colon.
     ("intricate URI", &[ACCEPTED, "NameConstraint"]),
     // A wildcard also covers a label with an underscore.
