@@ -74,7 +74,7 @@ fn such_a_client_is_verified_and_resumes_in_every_kind_of_handshake() {
         for (session_flag, is_resumed) in [("-sess_out", false), ("-sess_in", true)] {
             let session = connect(&known, session_flag).unwrap();
             assert_eq!(session.is_resumed(), is_resumed, "{kind}");
-            assert_eq!(session.peer_names(NameField::CommonName), ["app"], "{kind}");
+            assert_eq!(session.peer_names(NameField::CommonName).unwrap(), ["app"], "{kind}");
         }
         assert!(connect(&stranger, "-sess_out").unwrap_err().contains("not signed by a valid CA"), "{kind}");
     }
