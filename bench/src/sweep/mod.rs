@@ -31,7 +31,8 @@ pub struct Options {
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
     steps: u32,
     /// Client counts to run in turn, instead of rates: 1,10,100
-    #[arg(long, value_delimiter = ',', conflicts_with_all = ["steps", "rate", "rate_limiting", "requests_per_connection"])]
+    #[arg(long, value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["steps", "rate", "rate_limiting", "requests_per_connection"])]
     staircase: Vec<u32>,
 }
 

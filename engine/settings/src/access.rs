@@ -121,7 +121,8 @@ fn meant_by(variable: &str, value: &str) -> Option<&'static str> {
         // The container images of Redis and Valkey read these.
         "acl" | "aclfile" => Some("aclfile"),
         "args" | "extra-flags" => {
-            LOGIN.into_iter().chain([RENAME_COMMAND]).find(|it| value.contains(&format!("--{it}")))
+            let named = LOGIN.into_iter().chain([RENAME_COMMAND]).find(|it| value.contains(&format!("--{it}")));
+            named.or((value.contains("--include") || value.contains(".conf")).then_some("requirepass"))
         }
         "disable-commands" => Some(RENAME_COMMAND),
         _ if program != "pinion" => None,

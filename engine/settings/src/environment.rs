@@ -11,8 +11,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::file::Entry;
-use super::load::{self, ReadFile};
 use super::table::Setting;
+use super::text_file::{self, ReadFile};
 use super::{InvalidValue, Settings, SettingsError};
 
 const PREFIX: &str = "PINION_";
@@ -50,12 +50,16 @@ impl Environment {
         self.variables.iter().find(|(name, value)| name == CONFIG && !value.is_empty()).map(|(_, path)| path.into())
     }
 
-    /// The settings that variables set. Appends a warning for each name that looks misspelt.
+    /// The settings that variables set. Appends a warning for each name that looks misspelt, or is another
+    /// image's.
     pub(super) fn entries(
         &self,
         read_file: ReadFile<'_>,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Entry>, SettingsError> {
+        for (name, _) in self.variables.iter().filter(|(name, value)| has_foreign_flags(name) && !value.is_empty()) {
+            warnings.push(format!("{} is ignored; move its flags to the command line", name.display()));
+        }
         self.entries_with(PREFIX, read_file, warnings)
     }
 
@@ -115,6 +119,11 @@ impl Environment {
     }
 }
 
+/// True for the variables that give flags to the container images of Redis and Valkey.
+fn has_foreign_flags(name: &OsString) -> bool {
+    ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"].iter().any(|it| name == it)
+}
+
 /// The passwords that variables have set, which CONFIG REWRITE must not copy into the file.
 #[derive(Clone, Default)]
 pub struct EnvironmentSecrets(pub(super) Vec<EnvironmentSecret>);
@@ -172,7 +181,7 @@ pub(super) fn variable_of(name: &str) -> String {
 
 /// The content of a file, without the line end that editors add.
 pub(super) fn text_of_file(variable: &str, path: &Path, read_file: ReadFile<'_>) -> Result<String, SettingsError> {
-    let content = load::content(path, "file", read_file)
+    let content = text_file::content(path, "file", read_file)
         .map_err(|error| SettingsError::new(format!("{variable}: {}", path.display()), error.invalid))?;
     match content.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => Err(SettingsError::new(variable, InvalidValue::new("the file is empty", "put the value into it"))),

@@ -82,11 +82,25 @@ pub(super) fn entries_of(name: &str, content: &str, section: Option<&str>) -> Re
 
 /// True if a config file is a redis.conf: it is not named `*.toml`, and its first line is a directive, not TOML.
 pub(super) fn is_redis_conf(path: &Path, content: &str) -> bool {
-    let mut lines = content.trim_start_matches('\u{feff}').lines().map(str::trim);
-    let Some(first) = lines.find(|line| !line.is_empty() && !line.starts_with('#')) else { return false };
+    let Some(first) = first_line(content) else { return false };
     let (name, rest) = first.split_once(char::is_whitespace).unwrap_or((first, "="));
     let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    is_name && !rest.trim_start().starts_with('=') && path.extension().is_none_or(|extension| extension != "toml")
+    is_name && !rest.trim_start().starts_with('=') && !is_named_toml(path)
+}
+
+/// True if neither the name nor the content of a config file shows its format.
+pub(super) fn has_no_format(path: &Path, content: &str) -> bool {
+    first_line(content).is_none() && !is_named_toml(path)
+}
+
+/// The first line that is not empty or a comment.
+fn first_line(content: &str) -> Option<&str> {
+    let mut lines = content.trim_start_matches('\u{feff}').lines().map(str::trim);
+    lines.find(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+fn is_named_toml(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "toml")
 }
 
 /// Parses the `[[origin]]` tables, which `entries` skips.

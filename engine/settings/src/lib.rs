@@ -47,6 +47,7 @@ mod runtime;
 mod sample;
 mod saves;
 mod table;
+mod text_file;
 mod tls;
 mod users;
 
@@ -62,13 +63,14 @@ pub use import::{Imported, import};
 pub use included::Files;
 pub use kind::{LogFormat, LogLevel, NumaPolicy};
 pub use live::{LiveSettings, REQUIREPASS_IGNORED};
-pub use load::{FILE_BYTES_MAX, FileText, Invocation, Loaded, ReadFile, Startup, load, read_file, read_origins};
+pub use load::{Invocation, Loaded, Startup, load, read_origins};
 pub use network::{BindAddress, OutputLimits};
 pub use rewrite::{FILE_MODE, rewritten};
 pub use runtime::Runtime;
 pub use saves::{AppendSync, ModuleValues};
 pub use status::text::bytes as human_bytes;
 pub use table::{Change, Setting};
+pub use text_file::{FILE_BYTES_MAX, FileText, ReadFile, read_file};
 pub use users::UserLines;
 
 use std::net::{IpAddr, SocketAddr};
@@ -338,7 +340,7 @@ with_cache_settings! { define_settings {
         dir: PathBuf = "./" in Directory, Protected;
 
         /// File name of the snapshot.
-        dbfilename: String = "dump.rdb" in FileName, Protected;
+        dbfilename: String = "dump.rdb" in FileName("dbfilename"), Protected;
 
         /// Compresses strings with LZF in snapshots, full syncs and the AOF base file.
         rdbcompression: bool = "yes" in YesNo, AnyTime;
@@ -449,10 +451,10 @@ with_cache_settings! { define_settings {
         appendfsync: AppendSync = "everysec" in Choice::<AppendSync>::new(), AnyTime;
 
         /// Name of the AOF's directory, inside dir.
-        appenddirname: String = "appendonlydir" in FileName, AtStart;
+        appenddirname: String = "appendonlydir" in FileName("appenddirname"), AtStart;
 
         /// Prefix of the AOF's file names.
-        appendfilename: String = "appendonly.aof" in FileName, AtStart;
+        appendfilename: String = "appendonly.aof" in FileName("appendfilename"), AtStart;
 
         /// Rewrites the AOF when it has grown by this percentage of its base size. 0 disables automatic rewrites.
         auto_aof_rewrite_percentage: u32 = "100" in Unsigned::<u32>(0..=INT_MAX), AnyTime;
@@ -618,7 +620,7 @@ with_cache_settings! { define_settings {
 
         /// File in dir where the node stores the cluster state, in Redis's format. The consensus log is stored next to
         /// it, in a file whose name ends in .log.
-        cluster_config_file: String = "nodes.conf" in FileName, AtStart;
+        cluster_config_file: String = "nodes.conf" in FileName("cluster-config-file"), AtStart;
 
         /// TCP port of the cluster bus, on the bind addresses. 0 uses the client port plus 10000.
         cluster_port: u16 = "0" in Unsigned::<u16>(0..=65535), AtStart;

@@ -7,30 +7,15 @@ use super::host::HostLimits;
 use super::redis_command::{self, RedisCommand};
 use super::redis_conf::Directive;
 use super::table::Setting;
+use super::text_file::{FileText, ReadFile, content, read_file};
 use super::{
     Files, InvalidValue, Secret, Settings, SettingsError, access, file, foreign_flags, import, password_file, plan,
     users,
 };
 use cache::Users;
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::io;
 use std::path::{Path, PathBuf};
-
-/// Maximum size of a config file, far more than every setting with a page of comments needs.
-pub const FILE_BYTES_MAX: usize = 1 << 20;
-
-/// The content of a file. It does not implement Debug, since it may contain a password.
-pub struct FileText {
-    /// The whole content.
-    pub text: String,
-    /// The permission bits.
-    pub mode: u32,
-}
-
-/// Reads a whole file.
-pub type ReadFile<'a> = &'a dyn Fn(&Path) -> io::Result<FileText>;
 
 /// What the process should do, according to its command line.
 #[derive(Debug)]
@@ -106,6 +91,10 @@ pub struct Invocation {
 }
 
 impl Invocation {
+    pub(super) fn is_redis_command(&self) -> bool {
+        redis_command::split(&self.args).is_ok_and(|command| command.is_some())
+    }
+
     /// Fails if the same command would accept the config file at `path` as it is, but not with this content.
     pub(super) fn check(&self, path: &Path, content: &[u8], host: &HostLimits) -> Result<(), SettingsError> {
         let start = |content: Option<&[u8]>| {
@@ -157,18 +146,14 @@ pub fn load(
     let mut defaults = environment.defaults(read_file, &mut warnings)?;
     let from_variables = EnvironmentSecrets::new(environment, defaults.iter().chain(&variables), &entries);
     warnings.extend(save_warning(&flags, &entries));
-    let of_flag =
-        |(setting, text): (&'static Setting, _)| file::Entry { setting, location: format!("--{}", setting.name), text };
     entries.extend(variables.into_iter().chain(of_flags).chain(flags.into_iter().map(of_flag)));
     let planned_nodes = apply_plan(&mut entries, read_file, &mut warnings)?;
     if lacks_redis_defaults {
         let given = Vec::from_iter(defaults.iter().chain(&entries).map(|entry| entry.setting.name));
         defaults.extend(redis_command::defaults(&given, &mut warnings));
     }
-    let (mut requested, mut locations, default_count) = (Settings::default(), Vec::new(), defaults.len());
-    for entry in defaults.into_iter().chain(entries) {
-        put(&mut requested, entry, &mut locations)?;
-    }
+    let default_count = defaults.len();
+    let (mut requested, locations) = apply(defaults.into_iter().chain(entries))?;
     let located = |(name, invalid): (&'static str, InvalidValue)| {
         let location = locations.iter().rfind(|(set, _)| *set == name).map_or(name, |(_, location)| location.as_str());
         SettingsError::new(location, invalid)
@@ -180,9 +165,7 @@ pub fn load(
     let users = users::read(&requested, read_file, located)?;
     warnings.extend(users::password_warning(&users, &requested));
     let mut settings = plan::group_cores(requested.clone(), &planned_nodes);
-    resolve(&mut settings, host).map_err(located)?;
-    warnings.extend(settings.fit_clients(host).map_err(located)?);
-    warnings.extend(settings.memory_warning(host).into_iter().chain(settings.threads_warning(host)));
+    warnings.extend(fit_host(&mut settings, host).map_err(located)?);
     // A health check has the server's variables, but not its flags.
     if task != Task::HealthCheck {
         let is_open = !users.clone().with_default(settings.requirepass.expose()).requires_auth();
@@ -190,12 +173,11 @@ pub fn load(
     }
     let cluster_password = read_cluster_password(&settings, &users, read_file, &mut warnings)
         .map_err(|invalid| located(("cluster-password-file", invalid)))?;
-    // This fails only if the working directory was removed; the path then stays relative.
-    let file = path.map(|path| std::path::absolute(&path).unwrap_or(path));
     let loaded = Box::new(Loaded {
         settings,
         requested,
-        file,
+        // This fails only if the working directory was removed; the path then stays relative.
+        file: path.map(|path| std::path::absolute(&path).unwrap_or(path)),
         warnings,
         planned_nodes,
         origins,
@@ -206,6 +188,10 @@ pub fn load(
         invocation,
     });
     Ok(startup(task, loaded))
+}
+
+fn of_flag((setting, text): (&'static Setting, String)) -> file::Entry {
+    file::Entry { setting, location: format!("--{}", setting.name), text }
 }
 
 fn startup(task: Task, loaded: Box<Loaded>) -> Startup {
@@ -296,38 +282,30 @@ pub fn read_origins(path: &Path, read_file: ReadFile<'_>) -> Result<Vec<origin::
     }
 }
 
-/// Reads a settings file, up to one byte beyond the size limit, so that the loader can detect and reject an oversized
-/// one.
-pub fn read_file(path: &Path) -> io::Result<FileText> {
-    let file = File::open(path)?;
-    let mode = file.metadata()?.mode();
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    // Comments may have any encoding. A single line may be a password.
-    let has_lines = bytes.trim_ascii().contains(&b'\n');
-    let is_valid = |line: &[u8]| str::from_utf8(line).is_ok() || has_lines && line.trim_ascii_start().starts_with(b"#");
-    if !bytes.split(|byte| *byte == b'\n').all(is_valid) {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let text = String::from_utf8_lossy(&bytes).into_owned();
-    Ok(FileText { text, mode })
-}
-
 /// Resolves host-dependent values and runs the startup checks.
 pub(super) fn resolve(settings: &mut Settings, host: &HostLimits) -> Result<(), (&'static str, InvalidValue)> {
     settings.resolve(host)?;
     settings.require_memory()
 }
 
-/// Sets one value and records its location.
-fn put(
-    settings: &mut Settings,
-    file::Entry { setting, location, text }: file::Entry,
-    locations: &mut Vec<(&'static str, String)>,
-) -> Result<(), SettingsError> {
-    (setting.put)(settings, &text).map_err(|invalid| SettingsError::new(&location, invalid))?;
-    locations.push((setting.name, location));
-    Ok(())
+/// Adapts the settings to the host, and returns the warnings.
+fn fit_host(settings: &mut Settings, host: &HostLimits) -> Result<Vec<String>, (&'static str, InvalidValue)> {
+    resolve(settings, host)?;
+    let of_clients = settings.fit_clients(host)?;
+    Ok(of_clients.into_iter().chain(settings.memory_warning(host)).chain(settings.threads_warning(host)).collect())
+}
+
+/// The name of each setting that was given, and where.
+type Locations = Vec<(&'static str, String)>;
+
+/// Applies the entries to the default settings, in order.
+fn apply(entries: impl Iterator<Item = file::Entry>) -> Result<(Settings, Locations), SettingsError> {
+    let (mut settings, mut locations) = (Settings::default(), Vec::new());
+    for file::Entry { setting, location, text } in entries {
+        (setting.put)(&mut settings, &text).map_err(|invalid| SettingsError::new(&location, invalid))?;
+        locations.push((setting.name, location));
+    }
+    Ok((settings, locations))
 }
 
 /// Reads the password from `requirepass-file`, if that is set.
@@ -362,40 +340,10 @@ fn read_cluster_password(
     password_file::read("cluster-password-file", path, read_file, warnings)
 }
 
-/// Reads a text file. `kind` names the kind of file in error messages.
-pub(super) fn content(path: &Path, kind: &str, read_file: ReadFile<'_>) -> Result<String, SettingsError> {
-    let refuse = |invalid| SettingsError::new(path.display().to_string(), invalid);
-    let FileText { text, .. } = read_file(path).map_err(|error| {
-        let hint = match error.kind() {
-            io::ErrorKind::InvalidData if path.extension().is_some_and(|extension| extension == "rdb") => {
-                "to load a snapshot, pass its directory as --dir and its name as --dbfilename, with --save"
-            }
-            io::ErrorKind::InvalidData => "save it as UTF-8; convert a redis.conf with --import-redis-conf",
-            _ => "specify a readable file",
-        };
-        refuse(InvalidValue::new(format!("the {kind} cannot be read: {}", describe(&error)), hint))
-    })?;
-    match text.len() <= FILE_BYTES_MAX {
-        true => Ok(text),
-        false => Err(refuse(InvalidValue::new(
-            format!("the {kind} is larger than {FILE_BYTES_MAX} bytes"),
-            "check the path",
-        ))),
-    }
-}
-
-pub(super) fn describe(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::NotFound => "no such file".into(),
-        io::ErrorKind::InvalidData => "not valid UTF-8".into(),
-        _ => error.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BindAddress, Cores, MEMORY_BYTES_MIN};
+    use crate::{BindAddress, Cores, FILE_BYTES_MAX, MEMORY_BYTES_MIN};
     use cache::Policy;
 
     const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };

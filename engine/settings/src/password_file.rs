@@ -6,7 +6,7 @@ use std::path::Path;
 
 use cache::config::PASSWORD_BYTES_MAX;
 
-use super::load::{FileText, ReadFile, describe};
+use super::text_file::{FileText, ReadFile, describe};
 use super::{InvalidValue, Secret};
 
 /// The read and write permission bits for "others".

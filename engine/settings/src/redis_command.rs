@@ -43,6 +43,8 @@ pub(super) fn split(all: &[OsString]) -> Result<Option<RedisCommand>, SettingsEr
     while let Some(arg) = rest.next() {
         match directive(arg, &mut rest)? {
             Some(directive) => directives.push(directive),
+            // An unset variable in quotes.
+            None if arg.is_empty() => {}
             None => args.push(arg.clone()),
         }
     }
@@ -168,6 +170,7 @@ mod tests {
             ("-|--port|2", "port 1", "port", "2"),
             ("--daemonize|yes|--loadmodule|rejson.so|A|1|--io-threads|4|--check-config", "", "daemonize", "no"),
             ("--dir|/data|--aclfile|users.acl", "", "aclfile", "/data/users.acl"),
+            ("|--port|2", "", "port", "2"),
             ("--threads|4", "", "bind", "127.0.0.1"),
             ("r.conf", "# empty", "bind", "127.0.0.1"),
             ("r.conf", "# empty", "maxmemory-policy", "noeviction"),
@@ -207,6 +210,19 @@ mod tests {
             let expected = start("--user|a on >new", "", &[]).unwrap().users;
             assert_eq!(start(line, content, &[]).unwrap().users, expected, "{line}");
         }
+        let warnings = start("redis-server|r.conf|--user|a|on", "user a off", &[]).unwrap().warnings;
+        assert!(
+            warnings.iter().any(|it| it.contains("r.conf:1") && it.contains("a flag also defines")),
+            "{warnings:?}"
+        );
+    }
+
+    #[test]
+    fn flags_in_the_variables_of_other_images_are_not_ignored_silently() {
+        let with = |flags| start("redis-server", "", &[("VALKEY_EXTRA_FLAGS", flags)]);
+        let warnings = with("--appendonly yes").unwrap().warnings;
+        assert!(warnings.iter().any(|it| it.starts_with("VALKEY_EXTRA_FLAGS is ignored")), "{warnings:?}");
+        assert!(with("--include secret").unwrap_err().contains("clients would need no password"));
     }
 
     #[test]
@@ -219,6 +235,7 @@ mod tests {
             ("--threads|many", "--threads: "),
             ("--maxmemory-policy|lru", "--maxmemory-policy: "),
             ("--port 'a", "--port: Unbalanced quotes"),
+            ("--cluster-config-file|/a/nodes.conf", "--cluster-config-file: cluster-config-file can't be a path"),
             ("--test-memory|1", "--test-memory: "),
         ] {
             let error = start(&format!("redis-server|{line}"), "", &[]).unwrap_err();

@@ -195,7 +195,7 @@ const REASONS: &[(&[&str], &str, &str)] = &[
         "this is left to the service manager",
         "docs/operate/deployment.md describes the systemd unit",
     ),
-    (&["shutdown-"], "a signal always sends pending replies and then stops the server", ""),
+    (&["shutdown-"], "a signal saves a last snapshot only if there are save points", "choose with save"),
     (
         &[
             "active-defrag",

@@ -26,7 +26,15 @@ pub(super) fn rewritten(
 ) -> Result<Vec<u8>, String> {
     let mut new = content.to_vec();
     for setting in differences(path, content, settings, files)?.into_iter().filter(|setting| setting.name != USER) {
-        new = replaced(&new, setting.name, &(setting.show)(settings))?;
+        let shown = (setting.show)(settings);
+        new = replaced(&new, setting.name, &shown)?;
+        if setting.name == OUTPUT_LIMITS {
+            // Redis would disconnect clients at the soft limit of Pinion's default for the first class.
+            let without = replaced(&new, OUTPUT_LIMITS, &Vec::from_iter(shown.split(' ').skip(4)).join(" "))?;
+            if (setting.show)(&loaded(path, &without, files)?) == shown {
+                new = without;
+            }
+        }
     }
     // Users come last, because their meaning depends on `requirepass` and `acl-pubsub-default`.
     if loaded(path, &new, files)?.user != settings.user {

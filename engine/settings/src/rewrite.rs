@@ -13,7 +13,7 @@
 
 use super::redis_rewrite::{self, MARK};
 use super::table::Setting;
-use super::{FILE_BYTES_MAX, Files, Settings, SettingsError, file, sample};
+use super::{FILE_BYTES_MAX, Files, HostLimits, Invocation, Settings, SettingsError, file, sample};
 use cache::config::Form;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -24,8 +24,8 @@ use toml_edit::{DocumentMut, Item, Key, Value};
 /// Files with data or secrets are readable only by this user and its group.
 pub const FILE_MODE: u32 = 0o640;
 
-/// Writes `settings`, as requested rather than resolved for the host, to the file at `path`, if `check` accepts its
-/// new content.
+/// Writes `settings`, as requested rather than resolved for the host, to the file at `path`. A file without settings
+/// becomes a redis.conf if `invocation` is a `redis-server` command line.
 ///
 /// # Errors
 /// A one-line message that does not include the path.
@@ -33,27 +33,30 @@ pub(super) fn rewrite(
     path: &Path,
     settings: &Settings,
     redis_users: super::users::UserLines,
-    check: impl FnOnce(&[u8]) -> Result<(), SettingsError>,
+    invocation: &Invocation,
+    host: &HostLimits,
 ) -> Result<(), String> {
     let failed = |error: io::Error| error.to_string();
     let content = fs::read(path).map_err(failed)?;
     let text = String::from_utf8_lossy(&content);
-    let content = if file::is_redis_conf(path, &text) {
-        let matching = |pattern: &str| glob::glob(pattern).into_iter().flatten().flatten().collect();
-        let settings = Settings { user: redis_users, ..writable(settings) };
-        redis_rewrite::rewritten(
-            path,
-            &content,
-            &settings,
-            &Files { read: &|path| fs::read(path), matching: &matching },
-        )?
-    } else {
-        rewritten(&text, settings)?.into()
-    };
+    let content =
+        if file::is_redis_conf(path, &text) || invocation.is_redis_command() && file::has_no_format(path, &text) {
+            let matching = |pattern: &str| glob::glob(pattern).into_iter().flatten().flatten().collect();
+            let settings = Settings { user: redis_users, ..writable(settings) };
+            redis_rewrite::rewritten(
+                path,
+                &content,
+                &settings,
+                &Files { read: &|path| fs::read(path), matching: &matching },
+            )?
+        } else {
+            rewritten(&text, settings)?.into()
+        };
     if content.len() > FILE_BYTES_MAX {
         return Err(format!("the file would be larger than {FILE_BYTES_MAX} bytes; keep the users in an aclfile"));
     }
-    check(&content).map_err(|error| format!("the server's command line would refuse the new file: {error}"))?;
+    let checked = invocation.check(path, &content, host);
+    checked.map_err(|error| format!("the server's command line would refuse the new file: {error}"))?;
     // Replace the target of a symlink, not the link itself.
     replace(&fs::canonicalize(path).map_err(failed)?, &content).map_err(failed)
 }
@@ -175,7 +178,9 @@ fn write_new(path: &Path, content: &[u8], like: &fs::Metadata) -> io::Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Secret;
+    use crate::{Environment, Secret, Startup, load, read_file};
+
+    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 4 };
 
     fn with(pairs: &[(&str, &str)]) -> Settings {
         let mut settings = Settings::default();
@@ -280,11 +285,33 @@ mod tests {
         fs::write(&path, "# mine\ntimeout = 1\n").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        rewrite(&link, &with(&[("timeout", "2")]), Default::default(), |_| Ok(())).unwrap();
+        let rewrite = |path: &Path, settings| rewrite(path, &settings, Default::default(), &Default::default(), &HOST);
+        rewrite(&link, with(&[("timeout", "2")])).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "# mine\ntimeout = 2\n");
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2, "a temporary file is left behind");
-        assert!(rewrite(&directory.path().join("none"), &Settings::default(), Default::default(), |_| Ok(())).is_err());
+        assert!(rewrite(&directory.path().join("none"), Settings::default()).is_err());
+    }
+
+    #[test]
+    fn the_empty_file_of_a_redis_server_command_line_becomes_a_redis_conf() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (path, limit) = (file.path(), "pubsub 1000000 0 0");
+        let start = |flags: &[&str]| {
+            let args = ["redis-server", path.to_str().unwrap()].into_iter().chain(flags.iter().copied());
+            match load(args.map(Into::into), &Environment::default(), &read_file, &HOST).unwrap() {
+                Startup::Run(loaded) => loaded,
+                other => panic!("{other:?}"),
+            }
+        };
+        let loaded = start(&["--timeout", "2", "--client-output-buffer-limit", limit]);
+        rewrite(path, &loaded.requested, Default::default(), &loaded.invocation, &HOST).unwrap();
+        let content = fs::read_to_string(path).unwrap();
+        assert!(
+            content.contains("\ntimeout 2\n") && content.contains(limit) && !content.contains("normal"),
+            "{content}"
+        );
+        assert_eq!(start(&[]).requested, loaded.requested);
     }
 }

@@ -2,15 +2,18 @@
 
 use cache::config::{InvalidValue, Kind, Named};
 
-/// A file name without a directory.
-pub(super) struct FileName;
+/// A file name without a directory, for the setting with this name.
+pub(super) struct FileName(pub &'static str);
 
 impl Kind for FileName {
     type Value = String;
 
     fn parse(&self, text: &str) -> Result<String, InvalidValue> {
         match text.is_empty() || text.contains('/') || [".", ".."].contains(&text) {
-            true => Err(InvalidValue::new("dbfilename can't be a path, just a filename", "set the directory with dir")),
+            true => {
+                let reason = format!("{} can't be a path, just a filename", self.0);
+                Err(InvalidValue::new(reason, "set the directory with dir"))
+            }
             false => Ok(text.to_owned()),
         }
     }
@@ -79,7 +82,7 @@ mod tests {
     #[test]
     fn file_name_must_not_be_a_path() {
         for (text, is_valid) in [("dump.rdb", true), ("a/b", false), ("..", false), ("", false)] {
-            assert_eq!(FileName.parse(text).is_ok(), is_valid, "{text}");
+            assert_eq!(FileName("dbfilename").parse(text).is_ok(), is_valid, "{text}");
         }
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use cache::config::{Form, InvalidValue, Kind, PubsubDefault};
 use cache::{LineError, Users};
 
-use super::load::{self, ReadFile};
+use super::text_file::{self, ReadFile};
 use super::{Settings, SettingsError};
 
 /// The name of the setting that holds users.
@@ -103,7 +103,7 @@ pub(super) fn read(
 
 /// Reads an ACL file. An error names the file and the line.
 pub(super) fn read_acl_file(path: &Path, settings: &Settings, read_file: ReadFile<'_>) -> Result<Users, SettingsError> {
-    parse(&load::content(path, "ACL file", read_file)?, settings).map_err(|LineError { line, reason }| {
+    parse(&text_file::content(path, "ACL file", read_file)?, settings).map_err(|LineError { line, reason }| {
         SettingsError::new(format!("{}:{line}", path.display()), InvalidValue::new(reason, ""))
     })
 }

@@ -19,7 +19,6 @@ impl Cache {
         let departures = self.shards.removal_counts();
         // Merged reports take what is process-wide from the first core. The others skip it, because it takes locks.
         let is_first = self.shards.core().index() == 0;
-        let counters = self.counters(is_first);
         let (memcache_hits, memcache_misses) = self.memcache.reads();
         let used_bytes = self.used_bytes();
         let [blocked_clients, pubsub_clients, watching_clients] = self.client_counts();
@@ -60,7 +59,7 @@ impl Cache {
             commands_per_second: self.rates.commands.per_second(),
             input_bytes_per_second: self.rates.input_bytes.per_second(),
             output_bytes_per_second: self.rates.output_bytes.per_second(),
-            counters,
+            counters: self.counters(is_first),
             memcache_hits,
             memcache_misses,
             expired_keys: departures.expired,

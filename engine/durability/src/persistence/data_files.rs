@@ -251,7 +251,13 @@ fn lock(path: &Path, setting: &str, attempts: u32) -> Result<Option<File>, Strin
             Err(format!("another server uses {shown}; stop it, or give each server its own dir or {setting}"))
         }
         Err(error) => {
-            tracing::warn!("cannot lock {shown}: {error}; make sure that no other server uses it");
+            let remedy = match error.kind() {
+                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                    "set dir to a writable directory"
+                }
+                _ => "make sure that no other server uses it",
+            };
+            tracing::warn!("cannot lock {shown}: {error}; {remedy}");
             Ok(None)
         }
     }

@@ -167,7 +167,11 @@ pub fn open_base(
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> String {
-    format!("cannot read {}: {error}; fix that, or move the file away to start empty", path.display())
+    let remedy = match error.kind() {
+        io::ErrorKind::PermissionDenied => "run Pinion as the file's owner, or change the owner",
+        _ => "fix that, or move the file away to start empty",
+    };
+    format!("cannot read {}: {error}; {remedy}", path.display())
 }
 
 /// An opened file to load.

@@ -1,7 +1,8 @@
 //! Each core's own part of the heap: a jemalloc arena whose mappings are in the core's territory.
 //!
 //! Defragmentation copies a value into its core's pages. That frees memory only if the value was there before, so a
-//! thread that works for another core allocates in that core's `Home`. This also puts the value on that core's NUMA node.
+//! thread that works for another core allocates in that core's `Home`. This also puts the value on that core's NUMA
+//! node.
 //!
 //! Invariant: a mapping is never unmapped or replaced, so it keeps its NUMA policy. Only its pages are returned.
 

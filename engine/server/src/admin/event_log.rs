@@ -213,12 +213,10 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         Incident::UndeclaredKey => warn!(
             "script {example} uses keys outside KEYS, so its first run may have seen part of another command{more}"
         ),
-        Incident::SlowScript => {
-            let threshold_ms = settings.busy_reply_threshold;
-            warn!(
-                "script {example} has been running for more than {threshold_ms} ms; use SCRIPT KILL to stop it{more}"
-            );
-        }
+        Incident::SlowScript => warn!(
+            "script {example} has been running for more than {} ms; use SCRIPT KILL to stop it{more}",
+            settings.busy_reply_threshold
+        ),
         Incident::Tls => closed("TLS is not supported on this port; use tls-port"),
         Incident::TlsFailed => warn!("TLS error with {example}{more}"),
         Incident::Unauthenticated => closed("unauthenticated clients hold too much memory or too many slots"),

@@ -183,13 +183,18 @@ impl Importer {
 
     /// Takes the lines of the flags. Their users replace those of the file, which CONFIG REWRITE may have copied.
     fn take_flags(&mut self, lines: Vec<Line>) {
-        let mut users = std::mem::take(&mut self.users);
+        let users = std::mem::take(&mut self.users);
         self.flagged = Some(Vec::new());
         lines.into_iter().for_each(|line| self.take(line));
         self.flagged.iter_mut().for_each(|names| names.extend((!self.users.is_empty()).then_some(USER)));
         let name = |(_, line): &(String, String)| line.split_whitespace().nth(1).map(str::to_owned);
-        users.retain(|old| self.users.iter().all(|new| name(new) != name(old)));
-        self.users.splice(..0, users);
+        let (replaced, kept): (Vec<_>, _) =
+            users.into_iter().partition(|old| self.users.iter().any(|new| name(new) == name(old)));
+        self.users.splice(..0, kept);
+        for (location, _) in replaced {
+            self.location = location;
+            self.remark(InvalidValue::new("a flag also defines this user", "the flag overrides this line"));
+        }
     }
 
     /// The entries of `REDIS_DEFAULTS` that apply.

@@ -11,7 +11,7 @@ use tls::LoadError;
 
 use super::{LiveSettings, REQUIREPASS_IGNORED};
 use crate::environment::{EnvironmentSecret, text_of_file};
-use crate::load::{self, ReadFile};
+use crate::text_file::{self, ReadFile};
 use crate::{Change, SettingsError, password_file, users};
 
 impl LiveSettings {
@@ -42,7 +42,7 @@ impl LiveSettings {
     /// Like `reread_password`, for `cluster-password-file`.
     pub fn reread_cluster_password(&self, warnings: &mut Vec<String>) -> Result<bool, String> {
         let Some(path) = self.settings().cluster_password_file.clone() else { return Ok(false) };
-        let password = password_file::read("cluster-password-file", &path, &load::read_file, warnings)
+        let password = password_file::read("cluster-password-file", &path, &text_file::read_file, warnings)
             .map_err(|invalid| invalid.reason)?;
         self.shared.acl.set_cluster_passwords(password.accepted());
         Ok(std::mem::replace(&mut self.state_mut().cluster_password, password.clone()) != password)
@@ -52,7 +52,7 @@ impl LiveSettings {
     pub fn reread_users(&self) -> Result<bool, String> {
         let settings = self.settings().clone();
         let Some(path) = &settings.aclfile else { return Ok(false) };
-        let users = users::read_acl_file(path, &settings, &load::read_file).map_err(|error| error.to_string())?;
+        let users = users::read_acl_file(path, &settings, &text_file::read_file).map_err(|error| error.to_string())?;
         let before = Arc::clone(&self.state().file_users);
         let has_changed = self.shared.acl.follow_file(&before, &users).map_err(|why| format!("aclfile: {why}"))?;
         self.state_mut().file_users = Arc::new(users);
@@ -70,7 +70,7 @@ impl LiveSettings {
         for EnvironmentSecret { setting, text, file, .. } in &mut secrets.0 {
             let is_in_effect = (setting.show)(&self.settings()) == *text;
             let Some((variable, path)) = file.as_ref().filter(|_| is_in_effect) else { continue };
-            let now = text_of_file(variable, path, &load::read_file).map_err(|error| error.to_string())?;
+            let now = text_of_file(variable, path, &text_file::read_file).map_err(|error| error.to_string())?;
             if now == *text {
                 continue;
             }

@@ -14,9 +14,10 @@ mod outgoing;
 
 use super::environment::EnvironmentSecrets;
 use super::host::HostLimits;
-use super::load::{self, Loaded};
+use super::load::{Invocation, Loaded};
 use super::redis_only;
 use super::table::{Change, RENAME_COMMAND, Setting};
+use super::text_file;
 use super::users::{self, USER, UserLines};
 use super::{InvalidValue, Secret, Settings, rewrite};
 use cache::config::{CacheSettings, Config, NO_ACL_FILE, set_failed};
@@ -58,7 +59,7 @@ struct Shared {
     /// Held across read, modify and write, so that CONFIG SET and SIGHUP cannot overwrite each other's changes.
     changing: Mutex<()>,
     file: Option<PathBuf>,
-    invocation: crate::load::Invocation,
+    invocation: Invocation,
     host: HostLimits,
     /// The lowest `maxmemory` that suits the sizes chosen at startup.
     suited_bytes_min: u64,
@@ -338,11 +339,12 @@ impl Config for LiveSettings {
         // Redis would take `nopass` literally, despite requirepass.
         let lines = self.shared.acl.users().lines_beside(self.settings().requirepass.expose());
         let redis_users = if requested.aclfile.is_none() { UserLines::of(&lines) } else { requested.user.clone() };
-        let check = |content: &[u8]| self.shared.invocation.check(path, content, &self.shared.host);
-        rewrite::rewrite(path, &requested, redis_users, check).map_err(|error| {
-            tracing::warn!("CONFIG REWRITE of {} failed: {error}", path.display());
-            format!("ERR Rewriting config file: {error}")
-        })?;
+        rewrite::rewrite(path, &requested, redis_users, &self.shared.invocation, &self.shared.host).map_err(
+            |error| {
+                tracing::warn!("CONFIG REWRITE of {} failed: {error}", path.display());
+                format!("ERR Rewriting config file: {error}")
+            },
+        )?;
         tracing::info!("CONFIG REWRITE wrote {}", path.display());
         Ok(())
     }
@@ -359,7 +361,7 @@ impl Config for LiveSettings {
     fn read_acl_file(&self) -> Result<Users, String> {
         let settings = self.settings().clone();
         let path = settings.aclfile.as_ref().ok_or(NO_ACL_FILE)?;
-        let users = users::read_acl_file(path, &settings, &load::read_file).map_err(|error| {
+        let users = users::read_acl_file(path, &settings, &text_file::read_file).map_err(|error| {
             tracing::warn!("ACL LOAD failed: {error}");
             format!(
                 "ERR {error}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed"

@@ -95,6 +95,7 @@ const CRATES: &[Crate] = &[
         directory: "engine/cache",
         // `slab`: clients by index. `xxhash-rust`: digests of values. `hdrhistogram`: command latencies.
         // `ring`: the hashes of passwords, and random passwords. `corosensei`: commands that run in steps.
+        // `rpds`: tables that cores share, and that change without a copy.
         dependencies: Some(&[
             "protocol",
             "scripts",
@@ -111,6 +112,7 @@ const CRATES: &[Crate] = &[
             "itoa",
             "hdrhistogram",
             "ring",
+            "rpds",
         ]),
         std_banned: &["fs", "process", "thread"],
     },
