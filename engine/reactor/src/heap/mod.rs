@@ -45,10 +45,12 @@ const PAGE_BYTES: usize = 4096;
 
 /// jemalloc's options. Free pages are returned at once and allocations get no extra page, so the RSS matches the memory
 /// accounting. A thread caches few blocks per size, because it flushes half of them at once, and each may free a page.
+/// Cores create their own arenas, so a few suffice for the other threads.
 // SAFETY: jemalloc declares this symbol as a weak `const char *` for programs to define. A reference to an array has
 // that layout, and the string is NUL-terminated.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static SETTINGS: &[u8; 83] = b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious:false,tcache_nslots_small_max:32\0";
+static SETTINGS: &[u8; 93] =
+    b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious:false,tcache_nslots_small_max:32,narenas:4\0";
 
 thread_local! {
     // `SPARES` has no destructor and no lazy initialization, so the allocator can use it at any time.

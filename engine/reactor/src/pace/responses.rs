@@ -64,15 +64,13 @@ impl Responses {
     /// The period in which the input arrived that a tick at `now_us` has received for `connection`.
     #[inline(always)]
     pub fn arrival_us(&self, connection: &Connection, now_us: u64) -> [u64; 2] {
-        if now_us < self.catches_up_until_us { self.after_absence(connection, now_us) } else { [self.earliest_us; 2] }
+        let may_have_waited = now_us < self.catches_up_until_us && connection.active_us < self.absence_us[1];
+        if may_have_waited { self.after_absence(connection, now_us) } else { [self.earliest_us; 2] }
     }
 
     #[cold]
     fn after_absence(&self, connection: &Connection, now_us: u64) -> [u64; 2] {
         let [first_us, end_us] = self.absence_us;
-        if connection.active_us >= end_us {
-            return [self.earliest_us; 2];
-        }
         // Most clients send their next requests when they get a reply.
         let has_new_reply = connection.sending_since_us >= first_us;
         let probe = self.idle_ms.filter(|_| end_us - first_us >= LONG_ABSENCE_US);
