@@ -277,7 +277,8 @@ impl Banner<'_> {
         let served = |protocol| {
             let is_shown = move |listener: &&Listener| listener.protocol == protocol && listener.scope == Scope::Shared;
             let listeners = self.listeners.iter().filter(is_shown);
-            listeners.map(|listener| listener.address.as_str()).collect::<Vec<_>>().join(", ")
+            // The address of a Unix socket has this port, as in CLIENT LIST.
+            Vec::from_iter(listeners.map(|it| it.address.strip_suffix(":0").unwrap_or(&it.address))).join(", ")
         };
         let tls = |port: u16| if port == 0 { String::new() } else { port.to_string() };
         let kinds = [
