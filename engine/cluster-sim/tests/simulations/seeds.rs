@@ -157,3 +157,28 @@ fn a_node_that_pauses_at_any_moment_of_its_first_start_joins_afterwards() {
         }
     });
 }
+
+#[test]
+fn a_node_that_crashes_right_after_its_admission_and_is_forgotten_joins_again() {
+    simulated(|| {
+        let ports = [(); 3].map(|()| free_port());
+        let members = ports.map(|port| start(port, &ports, None));
+        wait_for_nodes(&members, 3);
+        let seeds = format!("--cluster-seeds=127.0.0.1:{}", ports[0]);
+        for (count, after_ms) in (4..).zip([0, 2, 10, 50]) {
+            let (port, directory, flags) = (free_port(), directory(), ["--cluster-enabled=yes", &seeds]);
+            let (host, address) = (HostId::add(), format!(":{port}@"));
+            let server = Server::spawn(host, port, &directory, &flags);
+            let find = || query::<String>(&mut members[0].server.client(), "CLUSTER NODES");
+            wait_until("the node is admitted", || find().contains(&address));
+            let due = kernel::now() + Duration::from_millis(after_ms);
+            wait_until("the crash is due", || kernel::now() >= due);
+            server.kill();
+            let id = find().lines().find(|line| line.contains(&address)).unwrap()[..40].to_owned();
+            members[0].wait_for_reply(&format!("CLUSTER FORGET {id}"), |reply| reply == "ok");
+            wait_for_nodes(&members, count - 1);
+            let _server = Server::spawn(host, port, &directory, &flags);
+            wait_for_nodes(&members, count);
+        }
+    });
+}

@@ -126,11 +126,17 @@ impl Member {
     fn is_in_forming_group(&self) -> bool {
         let Some(current) = self.current() else { return false };
         let view = Arc::clone(&current.views.borrow());
-        // The node that admitted this one may have left before it sent the log.
-        let is_abandoned = view.node(self.0.plan.own).is_none()
+        view.assigned_slots() == 0 && view.nodes().len() > 1 || self.is_abandoned()
+    }
+
+    /// True if this node was admitted, but its log has not reached the admission in time. The node that admitted it may
+    /// have left, or the cluster may have forgotten it.
+    pub(super) fn is_abandoned(&self) -> bool {
+        let Some(current) = self.current() else { return false };
+        let is_in_view = current.views.borrow().node(self.0.plan.own).is_some();
+        !is_in_view
             && self.known_view().assigned_slots() == 0
-            && current.began.elapsed() > self.within(ADMISSION_TIMEOUT);
-        view.assigned_slots() == 0 && (view.nodes().len() > 1 || is_abandoned)
+            && current.began.elapsed() > self.within(ADMISSION_TIMEOUT)
     }
 
     /// Asks a node of this node's cluster to admit it again, with a new log. False if it did not.

@@ -134,6 +134,10 @@ impl Member {
     pub(super) async fn run_surveys(&self) -> Result<(), Error> {
         for round in 0_usize.. {
             let (known, member) = (self.known_view(), self.current().map(|current| current.id));
+            if self.is_abandoned() && self.0.host.may_join().is_none() {
+                // The node joins its seeds again once the cache has counted its keys, which it does for each view.
+                self.0.host.apply_view(Arc::clone(&known));
+            }
             // With a lease, only the leader asks, and only the nodes that are down: they may have recovered without it.
             let (is_lost, is_leader) = (!self.is_leased(), matches!(self.leader(), Ok(None)));
             let is_asked = |node: &&Node| node.id != self.0.plan.own && (is_lost || is_leader && node.is_down);
