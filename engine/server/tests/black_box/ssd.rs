@@ -266,14 +266,13 @@ fn a_shutdown_completes_transactions_that_wait_for_the_ssd() {
     let server = start(directory.path(), &[]);
     fill(&server);
     stop(server, "-TERM");
-    let server = start(directory.path(), &[]);
-    let ask = |client: u32| {
+    // With less memory, the transactions would evict each other's keys for longer than a shutdown waits.
+    let server = start(directory.path(), &["--maxmemory", "128mb"]);
+    let mut streams = Vec::from_iter((0..100).map(|_| server.connect()));
+    for (client, stream) in streams.iter_mut().enumerate() {
         let gets: String = (0..50).map(|key| format!("GET key:{}\r\n", client * 50 + key)).collect();
-        let mut stream = server.connect();
         stream.write_all(format!("MULTI\r\n{gets}EXEC\r\n").as_bytes()).expect("the server reads");
-        stream
-    };
-    let mut streams: Vec<_> = (0..100).map(ask).collect();
+    }
     for stream in &mut streams {
         let mut queued = [0; "+OK\r\n".len() + 50 * "+QUEUED\r\n".len()];
         stream.read_exact(&mut queued).expect("the server answers");
