@@ -19,7 +19,7 @@ struct Options {
     /// One seed, or a range such as 0..50, which excludes its end.
     #[arg(long, alias = "seed", default_value = "0..10", value_parser = parse_seeds)]
     seeds: Range<u64>,
-    /// The episodes of faults per seed.
+    /// The most episodes of faults per seed. None starts after two simulated minutes.
     #[arg(long, default_value_t = 5)]
     episodes: usize,
     /// The seeds to run at the same time. The default is the number of CPUs, or 1 with --log.

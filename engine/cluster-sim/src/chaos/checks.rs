@@ -227,6 +227,14 @@ impl Episode<'_> {
         if write.is_demoted && self.faults.iter().any(|fault| fault.node != write.node) && has_warned() {
             return None;
         }
+        // A replica drops the items that its hung SSD does not take for 10 s, and counts them.
+        let has_dropped = |node: usize| {
+            let info = self.cluster.server(node).client().send(&["INFO l2"]);
+            self.faults_of(node).contains(&Kind::HungDisk) && !format!("{info:?}").contains("l2_transfer_dropped:0")
+        };
+        if write.is_demoted && has_dropped(self.cluster.survey().shards[write.tag][0]) {
+            return None;
+        }
         let running = write.holders.iter().filter(|(_, process)| process.is_alive());
         if running.clone().any(|(node, _)| self.faults_of(*node).is_empty()) {
             return Some(self.about(Property::KeepsConfirmedWrites, write, "is lost, and a healthy replica had it"));

@@ -16,7 +16,10 @@ pub use self::checks::{Finding, Property};
 use self::clients::Clients;
 pub use self::faults::{Fault, Kind};
 pub use self::nodes::{Cluster, Settings};
-use crate::kernel::{ProcessId, await_sole_owner, sleep, spawn};
+use crate::kernel::{ProcessId, await_sole_owner, now, sleep, spawn};
+
+/// No episode starts after this time. With a node timeout of 60 s, one episode costs as much as ten usual seeds.
+const LAST_START: Duration = Duration::from_secs(120);
 
 /// Runs one episode on a healthy cluster, and returns what went wrong.
 pub fn episode(cluster: &Rc<Cluster>, faults: &[Fault]) -> Vec<Finding> {
@@ -35,12 +38,12 @@ pub fn episode(cluster: &Rc<Cluster>, faults: &[Fault]) -> Vec<Finding> {
     checks::Episode { cluster, faults, before, log_lengths, began_ms, history }.check(recovered)
 }
 
-/// Runs random episodes on a random cluster.
+/// Runs up to `episode_count` random episodes on a random cluster.
 pub fn run(episode_count: usize) -> Vec<Finding> {
     let (cluster, mut findings) = (Cluster::form(Settings::random()), Vec::<Finding>::new());
     for _ in 0..episode_count {
         findings.extend(episode(&cluster, &faults::plan(&cluster)));
-        if findings.iter().any(|finding| finding.property == Property::Recovers) {
+        if now() > LAST_START || findings.iter().any(|finding| finding.property == Property::Recovers) {
             break;
         }
     }

@@ -23,7 +23,7 @@ pub struct Group {
 /// The groups of one connection.
 #[derive(Debug, Default)]
 pub struct Unanswered {
-    /// It ends with the connection's last reply. Whoever parses a request counts it here.
+    /// It ends with the connection's last reply. The parser counts each request here.
     pub newest: Group,
     /// Oldest first, each with the slot after its replies.
     earlier: VecDeque<(Group, SlotNumber)>,
