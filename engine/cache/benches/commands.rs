@@ -24,6 +24,7 @@ const ROUNDS: usize = 50;
 const VALUE: &[u8] = &[b'v'; 64];
 
 fn main() {
+    families::register();
     let millions = std::env::args().nth(1).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.1);
     let key_count = (millions * 1e6) as u64;
     let options = CacheOptions {

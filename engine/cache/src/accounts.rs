@@ -9,8 +9,7 @@
 
 use std::ops::{Index, IndexMut};
 
-/// While unread replies exceed their bound, a larger reply than this waits or is refused.
-pub const LARGE_REPLY_BYTES: usize = 64 * 1024;
+pub use interface::steps::LARGE_REPLY_BYTES;
 /// An account may use free memory up to `maxmemory` divided by this.
 const FREE_DIVISOR: u64 = 4;
 /// Memory counts as free while less than this many quarters of it are in use. A full cache uses more.

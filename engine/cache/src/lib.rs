@@ -1,54 +1,43 @@
-//! pinion-cache: the commands, and the per-core state that they work on.
+//! pinion-cache: the dispatcher, and the per-core state that commands work on.
 //!
-//! A `Cache` holds the state of one core: its shards (`keyspace`), sessions, settings and statistics. It takes parsed
-//! requests and writes encoded replies. Time, the random seed and the settings are arguments.
+//! A `Cache` holds the state of one core: its `Dataset`, sessions, subsystems and statistics. It takes parsed requests
+//! and writes encoded replies. Time, the random seed and the settings are arguments.
 //!
 //! ```text
-//! commands, memcache     the commands of the two protocols
-//! dispatch               `Cache` and its `Dataset`: admission, routing, execution, jobs, and what spans subsystems
+//! commands, memcache     the commands that need the dispatcher, and those of the memcached protocol
+//! dispatch               `Cache`: admission, routing, execution, jobs, and what spans subsystems
 //! cluster, origins, persistence, pubsub, replication, scripting, ssd     subsystems, which do not know `Cache`
-//! acl, session, stats, spec, config, error, modes, text, time, wait      the foundation
+//! acl, config, session, stats, verbs, wait                               the foundation
 //! ```
 //!
-//! A module imports only from its own layer and those below it.
+//! A module imports only from its own layer and those below it. The modules are public for `engine/admin`; other crates
+//! use the names that this file exports.
 //!
 //! Invariants
 //! - Sans-I/O: this crate uses no sockets, threads, files or clocks.
 //! - GET (hit and miss), an overwriting SET and INCR allocate nothing (`tests/integration/allocations.rs`).
 #![forbid(unsafe_code)]
 
-mod accounts;
-mod acl;
-mod balance;
-mod cluster;
+pub mod accounts;
+pub mod acl;
+pub mod balance;
+pub mod cluster;
 mod commands;
 pub mod config;
-mod copies;
-mod dispatch;
-mod error;
-mod memcache;
-mod modes;
-mod origins;
+pub mod copies;
+pub mod dispatch;
+pub mod memcache;
+pub mod origins;
 pub mod outgoing;
-mod persistence;
-mod pubsub;
-mod replication;
-mod scripting;
-mod session;
-mod spec;
-mod ssd;
-mod stats;
-mod text;
-mod time;
-mod wait;
-
-#[cfg(test)]
-mod access_tests;
-#[cfg(test)]
-#[path = "../tests/rig/mod.rs"]
-mod rig;
-
-use commands::SPECS;
+pub mod persistence;
+pub mod pubsub;
+pub mod replication;
+pub mod scripting;
+pub mod session;
+pub mod ssd;
+pub mod stats;
+mod verbs;
+pub mod wait;
 
 pub use accounts::{Account, AccountBytes, Accounts, LARGE_REPLY_BYTES};
 pub use acl::{
@@ -56,14 +45,19 @@ pub use acl::{
 };
 pub use balance::{Balance, Move, ShardLoad};
 pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, RaftFault, ReplicaProof, ViewStore};
-pub use commands::load_functions;
+pub use commands::{COMMANDS, load_functions};
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
-    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Dataset, Effect, FanOut, Job, JobState,
-    LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, Queue, RemoteReply, ReplyMerge,
-    Reroute, Round, RoundBuilder, RoundEntry, ScriptState, TaskResult, shard_count,
+    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome,
+    LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, Queue, RemoteReply, ReplyMerge, Reroute,
+    Round, RoundBuilder, RoundEntry, ScriptState, TaskResult, register, shard_count,
 };
+pub use interface::spec::Command;
+pub use interface::spec::keys::only_written_key;
+pub use interface::text::classes::EventClasses;
+pub use interface::time::Now;
+pub use interface::{Dataset, name_of_setting, with_cache_settings};
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
     CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Edit, EditOp,
@@ -91,9 +85,7 @@ pub use replication::{
     PrimaryStats, ReplicaLinkStats, ReplicaRole, ReplicaStats, Replication, SharedTail,
 };
 pub use scripting::{ScriptCache, Scripts};
-pub use session::{BufferStats, ClientGroup, ClientIndex, ClientOrigin, OwnedRequest, Session};
-pub use spec::keys::only_written_key;
-pub use spec::{Command, StatsNeeded};
+pub use session::{BufferStats, ClientGroup, ClientIndex, ClientOrigin, OwnedRequest, Session, StatsNeeded};
 pub use ssd::DiskFetches;
 pub use stats::{
     BATCH_SIZES, Cause, CauseTimes, CommandLogEntry, CommandReport, ConnectionCounters, CoreReport, Cost,
@@ -102,6 +94,4 @@ pub use stats::{
     PublishedStatus, REDIS_VERSION, Report, ResourceUsage, ResponseTimes, SCALAR_METRICS, ScalarMetric, ServerInfo,
     Stopwatch, TickCounters, TrackingReport, duration_bucket,
 };
-pub use text::classes::EventClasses;
-pub use time::Now;
 pub use wait::{Holder, Wait, WaitReason, WaitReasons, Waits};

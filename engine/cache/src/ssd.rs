@@ -1,10 +1,9 @@
 //! The keys that requests are waiting for on the SSD tier, and the reads that fetch them.
 
+use interface::spec::{Command, flag, keys, sort_pattern};
 use item::{Key, Keyspace};
 use keyspace::{DATABASE_COUNT, Elements, Shards};
 use protocol::Request;
-
-use crate::spec::{Command, keys, sort_pattern};
 
 /// Write buffers are charged up to a core's usable memory divided by this.
 const BUFFER_DIVISOR: u64 = 3;
@@ -133,7 +132,7 @@ impl DiskFetches {
                 };
             }
         }
-        if matches!(command, Command::Sort | Command::SortRo) && !is_pending {
+        if command.has(flag::READS_PATTERNS) && !is_pending {
             is_pending = self.fetch_references(shards, mode, database, request);
         }
         is_pending

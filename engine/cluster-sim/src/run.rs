@@ -47,6 +47,7 @@ impl Write for Log {
 
 /// Runs `main` as the operator of a simulated world. A panic of any node ends the program.
 pub fn simulate<T: Send + 'static>(seed: u64, prints_log: bool, main: impl FnOnce() -> T + Send + 'static) -> T {
+    families::register();
     // Files in memory make the syncs that reach the kernel free.
     let has_room = |path: &&Path| rustix::fs::statvfs(*path).is_ok_and(|it| it.f_bavail * it.f_frsize > 1 << 30);
     // The SSD tier needs direct I/O, which tmpfs has since Linux 6.6.

@@ -12,3 +12,7 @@ pub mod migration;
 pub mod persistence;
 pub mod replication;
 pub mod ssd;
+
+// Registers the commands.
+#[cfg(test)]
+use rig as _;

@@ -1,6 +1,6 @@
 //! Counts the work of an operation, so that a long one can pause between steps.
 //!
-//! The operation is ordinary code that reports its work as it goes. Its caller decides what a pause is: `engine/cache`
+//! The operation is ordinary code that reports its work as it goes. Its caller decides what a pause is: a command
 //! suspends a coroutine. A unit of work is the visit of one small element, which takes 10 to 50 ns.
 //!
 //! Absent on purpose: clocks. Steps are counted, so they are the same in the simulator.

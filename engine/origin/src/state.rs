@@ -1,22 +1,21 @@
 //! What the tasks of one template share.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
 use crate::feed::{Feed, ServerId};
 use crate::home::Home;
 use crate::objects::Bucket;
 use crate::postgres::{Failure, Row};
-use crate::queries::Batch;
 use crate::stats::Recorder;
 use crate::template::Servers;
-use crate::{Common, PostgresTemplate, Sink, SlowQuery, Stats};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::time::Duration;
-use tokio::sync::Notify;
+use crate::{Common, PostgresTemplate, Sink, Stats};
 
 /// How long after `statement_timeout` the server's error may take.
 const GRACE: Duration = Duration::from_secs(1);
-
-const SLOW_KEY_BYTES_MAX: usize = 256;
 
 /// One version of a template. A reload that changes the template replaces it.
 #[derive(Clone)]
@@ -53,20 +52,6 @@ impl Context<'_> {
 
     pub fn timeout_text(self) -> String {
         format!("timeout: the {} did not answer within {} ms", self.noun, self.template.timeout.as_millis())
-    }
-
-    /// Adds a batch that has ended to the stats and the slow log.
-    pub fn record(self, batch: &Batch, took: Duration) {
-        let Some(key) = batch.members.first().map(|member| &member.keys[0]) else { return };
-        self.count(|stats| stats.queue_us += batch.queue_us);
-        let query = SlowQuery {
-            at_ms: crate::unix_ms(),
-            took_us: took.as_micros() as u64,
-            key_count: batch.key_count,
-            first_key: key[..key.len().min(SLOW_KEY_BYTES_MAX)].to_vec(),
-            is_write: batch.is_write,
-        };
-        self.shared.recorder.record(query, took >= self.template.slow);
     }
 }
 

@@ -15,3 +15,7 @@ mod control;
 mod handshakes;
 mod notify;
 pub mod runtime;
+
+// Registers the commands.
+#[cfg(test)]
+use rig as _;

@@ -198,7 +198,7 @@ impl Settings {
                 "set cluster-port, or a lower port",
             ),
             (
-                [Command::Auth, Command::Cluster, Command::Pinion].iter().any(|it| self.rename_command.hides(*it)),
+                [Command::AUTH, Command::CLUSTER, Command::PINION].iter().any(|it| self.rename_command.hides(*it)),
                 "rename-command hides AUTH, CLUSTER or PINION, which a node needs to join",
                 "restrict them with ACL rules instead",
             ),

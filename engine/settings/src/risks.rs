@@ -56,13 +56,13 @@ impl Settings {
                 "a client that does not log in may run every command; set requirepass, or turn the user default off",
             ),
             (
-                [Command::Flushall, Command::Flushdb, Command::Keys, Command::Monitor]
+                [Command::FLUSHALL, Command::FLUSHDB, Command::KEYS, Command::MONITOR]
                     .into_iter()
                     .any(|it| !renames.hides(it) && users.allow_despite_key_patterns(it)),
                 "a user with key patterns may run FLUSHALL, FLUSHDB, KEYS or MONITOR on all keys; add -@dangerous",
             ),
             (
-                renames.hides(Command::Flushall) && !renames.hides(Command::Invalidate),
+                renames.hides(Command::FLUSHALL) && !renames.hides(Command::INVALIDATE),
                 "rename-command hides FLUSHALL, but INVALIDATE and PINION RESTORE can also remove all keys",
             ),
             (

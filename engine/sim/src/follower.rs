@@ -113,6 +113,7 @@ impl Follower {
 }
 
 fn cache(terms: &SimSettings) -> Cache {
+    families::register();
     let options = CacheOptions {
         routing: Routing { seed: 1, map: SlotMap::default() },
         shard_count: cache::shard_count(1),

@@ -96,6 +96,7 @@ pub(crate) struct SimNode {
 
 impl SimNode {
     fn new(view: &View, number: usize, rng: &mut StdRng, time: &VirtualTime) -> SimNode {
+        families::register();
         let (settings, shard_count) = (SimSettings::generous(), cache::shard_count(1));
         let options = CacheOptions {
             routing: Routing { seed: rng.random(), map: SlotMap::default() },

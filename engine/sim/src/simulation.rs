@@ -187,6 +187,7 @@ pub fn run_planted(
     plant: Option<Plant>,
 ) -> Result<Summary, Violation> {
     trace::begin(seed, verbose);
+    families::register();
     let mut simulation = Simulation::new(world, seed, plant);
     let outcome = simulation.run(steps);
     match outcome {

@@ -11,3 +11,6 @@ mod hosts;
 mod plan;
 mod probe;
 mod topologies;
+
+// Registers the commands, which settings may name.
+use rig as _;

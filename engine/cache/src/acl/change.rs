@@ -18,7 +18,8 @@ struct Shared {
 }
 
 impl UserChange {
-    pub(crate) fn new(acl: Acl, edit: Option<UserEdit>) -> UserChange {
+    /// A change that has not been applied. Without an edit, it replaces the cluster's secret.
+    pub fn new(acl: Acl, edit: Option<UserEdit>) -> UserChange {
         UserChange(Arc::new(Shared { acl, edit, outcome: OnceLock::new() }))
     }
 

@@ -5,19 +5,19 @@
 //!
 //! Invariant: a check does not allocate.
 
+use interface::CommandError;
+use interface::spec::{Command, category, flag, keys, sort_pattern};
 use keyspace::DATABASE_COUNT;
 use protocol::Arg;
 use protocol::memcache::DISCARD;
 
 use crate::acl::selector::{READ, READ_WRITE, Selector, WRITE};
 use crate::acl::user::User;
-use crate::error::CommandError;
-use crate::spec::memcache::{Meta, Verb, named_keys, stats_words};
-use crate::spec::{Command, category, flag, keys, sort_pattern};
+use crate::verbs::{Meta, Verb, named_keys, stats_words};
 
 /// Why a request is denied. If all selectors deny it, the greatest reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reason {
+pub enum Reason {
     Database,
     Command,
     Key,
@@ -29,7 +29,7 @@ pub(crate) enum Reason {
 
 /// What a request lacks permission for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Violation {
+pub struct Violation {
     pub reason: Reason,
     /// The index of the key, channel or database among the arguments; 0 stands for those that no argument names.
     at: usize,
@@ -97,7 +97,7 @@ impl Shortcut {
     pub fn of(root: &Selector, command: Command) -> Shortcut {
         let keys = command.spec().keys;
         let names_channels = !root.has_all_channels && channels_of(command).is_some();
-        if !root.has_command(command) || names_channels || root.databases.is_some() || command == Command::Vget {
+        if !root.has_command(command) || names_channels || root.databases.is_some() || command == Command::VGET {
             return Shortcut::None;
         }
         match (keys.first, keys.last, keys.count_at) {
@@ -135,7 +135,7 @@ impl User {
             }
             // These list all keys, or their prefixes.
             require(
-                !matches!(command, Command::HotkeysGet | Command::Keys) || selector.has_prefix(b"", READ),
+                !matches!(command, Command::HOTKEYS_GET | Command::KEYS) || selector.has_prefix(b"", READ),
                 Reason::Key,
                 0,
             )?;
@@ -167,9 +167,9 @@ impl User {
                 Reach::of(command).map_or(Ok(()), |reach| reach.check(selector, command, args))?;
             }
             // Other clients wait for the holder of a lease, so it must be able to fill the key.
-            if command == Command::Vget && args.iter().skip(2).any(|it| it.bytes().eq_ignore_ascii_case(b"lease")) {
+            if command == Command::VGET && args.iter().skip(2).any(|it| it.bytes().eq_ignore_ascii_case(b"lease")) {
                 let may_write = selector.has_all_keys || selector.has_key(args[1].bytes(), WRITE);
-                require(selector.has_command(Command::Vset) && may_write, Reason::Key, 1)?;
+                require(selector.has_command(Command::VSET) && may_write, Reason::Key, 1)?;
             }
             let Some((last, is_pattern)) = channels_of(command) else { return Ok(()) };
             let mut channels = args.iter().enumerate().skip(1).take(last);
@@ -196,7 +196,6 @@ fn require(is_allowed: bool, reason: Reason, at: usize) -> Checked {
 }
 
 fn check_databases(selector: &Selector, command: Command, args: &[Arg<'_>], selected: usize) -> Checked {
-    use Command as C;
     let Some(allowed) = &selector.databases else { return Ok(()) };
     let check = |database, at| require(allowed.contains(&database), Reason::Database, at);
     // A request with an invalid number fails by itself.
@@ -206,15 +205,14 @@ fn check_databases(selector: &Selector, command: Command, args: &[Arg<'_>], sele
     let uses_data = spec.all_categories() & (category::KEYSPACE | category::READ | category::WRITE) != 0
         || !spec.keys.is_empty() && spec.flags & flag::PUBSUB == 0;
     match command {
-        C::Select => named(1),
-        C::Swapdb => named(1).and(named(2)),
-        C::Move => check(selected, 0).and(named(2)),
-        C::Copy => {
+        Command::SELECT => named(1),
+        Command::SWAPDB => named(1).and(named(2)),
+        Command::MOVE => check(selected, 0).and(named(2)),
+        Command::COPY => {
             let mut options = (3..args.len()).filter(|at| args[*at].bytes().eq_ignore_ascii_case(b"db"));
             check(selected, 0).and(options.try_for_each(|at| named(at + 1)))
         }
-        C::Flushall | C::ClusterCancelslotmigrations | C::PinionMoveSlots | C::PinionRestore => all(),
-        _ if matches!(Reach::of(command), Some(Reach::AllKeys(_))) => all(),
+        _ if command.has(flag::ALL_DATABASES) || matches!(Reach::of(command), Some(Reach::AllKeys(_))) => all(),
         _ if uses_data => check(selected, 0),
         _ => Ok(()),
     }
@@ -243,9 +241,9 @@ fn access_of(flags: &[&str]) -> u8 {
 /// How many arguments of a command are channels, and whether they are patterns. Unsubscribing needs no permission.
 fn channels_of(command: Command) -> Option<(usize, bool)> {
     match command {
-        Command::Publish | Command::Spublish => Some((1, false)),
-        Command::Subscribe | Command::Ssubscribe => Some((usize::MAX, false)),
-        Command::Psubscribe => Some((usize::MAX, true)),
+        Command::PUBLISH | Command::SPUBLISH => Some((1, false)),
+        Command::SUBSCRIBE | Command::SSUBSCRIBE => Some((usize::MAX, false)),
+        Command::PSUBSCRIBE => Some((usize::MAX, true)),
         _ => None,
     }
 }
@@ -272,22 +270,12 @@ enum Reach {
 
 impl Reach {
     fn of(command: Command) -> Option<Reach> {
-        use Command as C;
         Some(match command {
-            C::Sort | C::SortRo | C::Georadius | C::Georadiusbymember => Reach::Options,
-            C::Invalidate => Reach::Invalidation,
-            C::ClientTracking => Reach::Tracking,
-            C::HotkeysGet | C::HotkeysTop | C::HotkeysAlerts | C::PinionBigkeys | C::PinionSlowQueries => {
-                Reach::AllKeys(READ)
-            }
-            // The commands that nodes send to each other.
-            C::PinionPeer | C::PinionExport | C::PinionImport | C::PinionMark | C::PinionReleased => {
-                Reach::AllKeys(READ_WRITE)
-            }
-            C::PinionExpectSlots | C::PinionHoldSlots | C::PinionTrackSlots | C::PinionUnsentKeys => {
-                Reach::AllKeys(READ_WRITE)
-            }
-            C::PinionUnsentSsd | C::PinionSsdStore | C::PinionSsdDrop | C::PinionSsdBan => Reach::AllKeys(READ_WRITE),
+            Command::INVALIDATE => Reach::Invalidation,
+            Command::CLIENT_TRACKING => Reach::Tracking,
+            _ if command.has(flag::READS_PATTERNS) || command.spec().store_target.is_some() => Reach::Options,
+            _ if command.has(flag::READS_ALL_KEYS) => Reach::AllKeys(READ),
+            _ if command.has(flag::CHANGES_ALL_KEYS) => Reach::AllKeys(READ_WRITE),
             _ => return None,
         })
     }
@@ -317,10 +305,10 @@ impl Reach {
 }
 
 fn check_options(selector: &Selector, command: Command, args: &[Arg<'_>]) -> Checked {
-    if let Some(at) = keys::store_target(command, args) {
+    if let Some(at) = command.store_target(args) {
         require(selector.has_key(args[at].bytes(), WRITE), Reason::Key, at)?;
     }
-    if !matches!(command, Command::Sort | Command::SortRo) || selector.has_prefix(b"", READ) {
+    if !command.has(flag::READS_PATTERNS) || selector.has_prefix(b"", READ) {
         return Ok(());
     }
     let has_pattern =
@@ -343,25 +331,25 @@ pub(crate) fn equivalent(verb: Verb, words: &[Arg<'_>]) -> Option<(Command, u8)>
         words.get(2..words.len().saturating_sub(usize::from(verb == Verb::Meta(Meta::Set)))).unwrap_or_default();
     let has_mode = |modes: &[u8]| flags.iter().any(|it| matches!(it.bytes(), [b'M', mode] if modes.contains(mode)));
     Some(match verb {
-        Verb::Meta(Meta::Set) if has_mode(b"AaPp") => (Command::Append, WRITE),
-        Verb::Meta(Meta::Arithmetic) if has_mode(b"Dd-") => (Command::Decrby, READ_WRITE),
-        Verb::Get | Verb::Gets | Verb::Meta(Meta::Get | Meta::Debug) => (Command::Get, READ),
-        Verb::Gat | Verb::Gats | Verb::Meta(Meta::GetAndChange) => (Command::Getex, READ_WRITE),
-        Verb::Set | Verb::Add | Verb::Replace | Verb::Cas | Verb::Meta(Meta::Set) => (Command::Set, WRITE),
-        Verb::Append | Verb::Prepend => (Command::Append, WRITE),
-        Verb::Delete if words.first().is_some_and(|name| name.bytes() == DISCARD) => (Command::Set, WRITE),
-        Verb::Delete | Verb::Meta(Meta::Delete) => (Command::Del, WRITE),
-        Verb::Incr | Verb::Meta(Meta::Arithmetic) => (Command::Incrby, READ_WRITE),
-        Verb::Decr => (Command::Decrby, READ_WRITE),
-        Verb::Touch => (Command::Expire, WRITE),
-        Verb::FlushAll => (Command::Flushdb, 0),
-        Verb::Stats if is_stats(verb, words, b"reset") => (Command::ConfigResetstat, 0),
-        Verb::Stats if is_stats(verb, words, b"settings") => (Command::ConfigGet, 0),
-        Verb::Stats if is_stats(verb, words, b"conns") => (Command::ClientList, 0),
-        Verb::Stats if is_stats(verb, words, b"detail") => (Command::HotkeysGet, 0),
-        Verb::Stats if is_stats(verb, words, b"cachedump") || is_stats(verb, words, b"metadump") => (Command::Keys, 0),
-        Verb::Stats => (Command::Info, 0),
-        Verb::Verbosity | Verb::CacheMemlimit | Verb::Slabs => (Command::ConfigSet, 0),
+        Verb::Meta(Meta::Set) if has_mode(b"AaPp") => (Command::APPEND, WRITE),
+        Verb::Meta(Meta::Arithmetic) if has_mode(b"Dd-") => (Command::DECRBY, READ_WRITE),
+        Verb::Get | Verb::Gets | Verb::Meta(Meta::Get | Meta::Debug) => (Command::GET, READ),
+        Verb::Gat | Verb::Gats | Verb::Meta(Meta::GetAndChange) => (Command::GETEX, READ_WRITE),
+        Verb::Set | Verb::Add | Verb::Replace | Verb::Cas | Verb::Meta(Meta::Set) => (Command::SET, WRITE),
+        Verb::Append | Verb::Prepend => (Command::APPEND, WRITE),
+        Verb::Delete if words.first().is_some_and(|name| name.bytes() == DISCARD) => (Command::SET, WRITE),
+        Verb::Delete | Verb::Meta(Meta::Delete) => (Command::DEL, WRITE),
+        Verb::Incr | Verb::Meta(Meta::Arithmetic) => (Command::INCRBY, READ_WRITE),
+        Verb::Decr => (Command::DECRBY, READ_WRITE),
+        Verb::Touch => (Command::EXPIRE, WRITE),
+        Verb::FlushAll => (Command::FLUSHDB, 0),
+        Verb::Stats if is_stats(verb, words, b"reset") => (Command::CONFIG_RESETSTAT, 0),
+        Verb::Stats if is_stats(verb, words, b"settings") => (Command::CONFIG_GET, 0),
+        Verb::Stats if is_stats(verb, words, b"conns") => (Command::CLIENT_LIST, 0),
+        Verb::Stats if is_stats(verb, words, b"detail") => (Command::HOTKEYS_GET, 0),
+        Verb::Stats if is_stats(verb, words, b"cachedump") || is_stats(verb, words, b"metadump") => (Command::KEYS, 0),
+        Verb::Stats => (Command::INFO, 0),
+        Verb::Verbosity | Verb::CacheMemlimit | Verb::Slabs => (Command::CONFIG_SET, 0),
         // These have no effect, or are always refused.
         Verb::Noop | Verb::Version | Verb::Quit | Verb::Watch | Verb::Shutdown | Verb::Unknown => return None,
     })
@@ -369,9 +357,10 @@ pub(crate) fn equivalent(verb: Verb, words: &[Arg<'_>]) -> Option<(Command, u8)>
 
 #[cfg(test)]
 mod tests {
+    use rig::words;
+
     use super::*;
     use crate::acl::Users;
-    use crate::rig::words;
 
     /// Checks the denied object of each request; empty if it is allowed.
     fn check_with(rules: &str, table: &[(&str, &str)], check: impl Fn(&User, &[Arg<'_>]) -> Result<(), Violation>) {

@@ -12,18 +12,24 @@ const CLIENT_BYTES_MAX: usize = 4096;
 
 /// One kind of denial, and how often it happened.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogEntry {
+pub struct LogEntry {
     /// `command`, `key`, `channel`, `database`, `auth` or `tls-cert`.
     pub reason: &'static str,
     /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,
+    /// The command, key or channel that was denied.
     pub object: Vec<u8>,
+    /// The user's name.
     pub user: Vec<u8>,
     /// The CLIENT LIST line of the latest client.
     pub client: String,
+    /// The entry's ID in ACL LOG.
     pub id: u64,
+    /// How many denials it stands for.
     pub count: u64,
+    /// The time of the first, in Unix milliseconds.
     pub created_ms: u64,
+    /// The time of the last, in Unix milliseconds.
     pub updated_ms: u64,
 }
 
@@ -38,7 +44,7 @@ impl LogEntry {
 
 /// The entries, newest first.
 #[derive(Debug, Default)]
-pub(crate) struct Log {
+pub struct Log {
     pub entries: VecDeque<LogEntry>,
     next_id: u64,
 }

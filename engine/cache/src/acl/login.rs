@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use interface::spec::Command;
+
 use crate::acl::{Acl, LogEntry, Reason, User};
-use crate::spec::Command;
 
 /// What a client has presented to log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +79,8 @@ impl Acl {
         self.failed_logins().each_ref().map(|count| count.load(Relaxed))
     }
 
-    pub(crate) fn reset_failed_login_counts(&self) {
+    /// For CONFIG RESETSTAT.
+    pub fn reset_failed_login_counts(&self) {
         self.failed_logins().iter().for_each(|count| count.store(0, Relaxed));
     }
 }

@@ -23,11 +23,11 @@ mod users;
 
 pub use change::UserChange;
 pub(crate) use check::{Reason, Violation, equivalent};
-pub(crate) use log::LogEntry;
+pub use log::LogEntry;
 pub use login::{Credential, FailedLogin, Login};
 pub(crate) use shared::CoreAcl;
 pub use shared::{Acl, ProposedUsers};
-pub(crate) use user::{DEFAULT_USER, User, hex};
+pub use user::{DEFAULT_USER, User, hex};
 pub use user::{NODE_NAME_PREFIX, NODE_USER};
-pub(crate) use users::UserEdit;
+pub use users::UserEdit;
 pub use users::{LineError, Users};

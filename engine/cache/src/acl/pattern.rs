@@ -1,6 +1,6 @@
 //! Key and channel patterns, split into a literal prefix and a glob, so that most keys need one comparison.
 
-use crate::text::glob::{self, Case};
+use interface::text::glob::{self, Case};
 
 /// The bytes of the prefix that are compared as one word.
 const HEAD_BYTES: usize = 8;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use interface::spec::{COMMANDS_MAX, Command, absent, category};
+
 use crate::acl::pattern::Pattern;
-use crate::spec::{COMMAND_COUNT, Command, absent, category};
 
 /// Bits for how a key is accessed. A request with neither, such as EXISTS, needs any pattern that matches.
 pub(super) const READ: u8 = 1;
@@ -20,7 +21,7 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
 
 /// The permissions of a user, or of one of its parenthesized selectors.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Selector {
+pub struct Selector {
     pub(super) has_all_keys: bool,
     /// Each pattern with the access that it grants; empty with `has_all_keys`.
     pub(super) keys: Vec<(u8, Pattern)>,
@@ -29,7 +30,7 @@ pub(crate) struct Selector {
     /// `None` allows all. As in Valkey, it may have numbers beyond the last database.
     pub(super) databases: Option<BTreeSet<usize>>,
     /// One bit per command and subcommand.
-    commands: [u64; COMMAND_COUNT.div_ceil(64)],
+    commands: [u64; COMMANDS_MAX.div_ceil(64)],
     /// Commands that are allowed with a certain first argument, as by `+select|0`.
     first_args: Vec<(Command, String)>,
     /// The rules that produce `commands` and `first_args`, starting with `+@all` or `-@all`.
@@ -45,7 +46,7 @@ impl Selector {
             has_all_channels,
             channels: Vec::new(),
             databases: None,
-            commands: [0; COMMAND_COUNT.div_ceil(64)],
+            commands: [0; COMMANDS_MAX.div_ceil(64)],
             first_args: Vec::new(),
             command_rules: vec!["-@all".to_owned()],
         }

@@ -182,7 +182,7 @@ impl Acl {
     }
 
     /// Applies an edit on a standalone server, and returns how many users it has deleted. The error is an error reply.
-    pub(crate) fn edit(&self, edit: &UserEdit) -> Result<usize, String> {
+    pub fn edit(&self, edit: &UserEdit) -> Result<usize, String> {
         let mut state = self.state();
         let (users, deleted) = state.local.edited(edit, self.revision() + 1)?;
         state.local = users;
@@ -213,7 +213,7 @@ impl Acl {
     }
 
     /// Locks ACL LOG.
-    pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
+    pub fn log(&self) -> MutexGuard<'_, Log> {
         self.0.log.lock().expect("the lock is not poisoned")
     }
 
@@ -245,7 +245,7 @@ impl Acl {
 
 /// The users as one core knows them.
 #[derive(Debug)]
-pub(crate) struct CoreAcl {
+pub struct CoreAcl {
     pub shared: Acl,
     pub users: Arc<Users>,
     /// See [`Users::requires_auth`].

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::hint::black_box;
 
+use interface::spec::{COMMANDS_MAX, Command};
 use ring::digest::{SHA256, digest};
 
 use crate::acl::check::Shortcut;
 use crate::acl::selector::{SYNTAX, Selector};
-use crate::spec::{COMMAND_COUNT, Command};
 
 /// The user of a new connection.
-pub(crate) const DEFAULT_USER: &str = "default";
+pub const DEFAULT_USER: &str = "default";
 /// The identity of the server's own connections, and of other nodes. No rule can name it.
 pub const NODE_USER: &str = "(node)";
 
@@ -19,7 +19,7 @@ pub const NODE_NAME_PREFIX: &str = "node-";
 
 /// The SHA-256 hash of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Hash([u8; 32]);
+pub struct Hash([u8; 32]);
 
 impl Hash {
     pub fn of(password: &[u8]) -> Hash {
@@ -52,7 +52,7 @@ impl fmt::Debug for Hash {
 }
 
 /// `bytes` as lower-case hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -69,8 +69,8 @@ pub(super) struct RuleError {
 
 /// A user. Sessions share it, and a change replaces it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct User {
-    pub(super) shortcuts: [Shortcut; COMMAND_COUNT],
+pub struct User {
+    pub(super) shortcuts: [Shortcut; COMMANDS_MAX],
     pub(super) root: Selector,
     selectors: Vec<Selector>,
     name: String,
@@ -99,7 +99,7 @@ impl User {
     /// A user that is off and may do nothing.
     pub(super) fn new(name: &str, serial: u64, has_all_channels: bool) -> User {
         User {
-            shortcuts: [Shortcut::None; COMMAND_COUNT],
+            shortcuts: [Shortcut::None; COMMANDS_MAX],
             root: Selector::new(has_all_channels),
             selectors: Vec::new(),
             name: name.to_owned(),
@@ -151,10 +151,12 @@ impl User {
         self.compiled()
     }
 
+    /// The name with which it logs in.
     pub fn name(&self) -> &str {
         &self.name
     }
 
+    /// True for the user that cluster nodes and the server's own connections have.
     pub fn is_node(&self) -> bool {
         self.name == NODE_USER
     }
@@ -164,10 +166,12 @@ impl User {
         self.serial == other.serial && self.name == other.name
     }
 
+    /// False if it may not log in.
     pub fn is_on(&self) -> bool {
         self.is_on
     }
 
+    /// True if it accepts any password.
     pub fn is_nopass(&self) -> bool {
         self.is_nopass
     }

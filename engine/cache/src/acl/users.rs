@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use interface::spec::Command;
 use rpds::RedBlackTreeMapSync;
 
 use crate::acl::selector::is_word;
 use crate::acl::user::{DEFAULT_USER, Hash, NODE_USER, RuleError, User};
-use crate::spec::Command;
 
 /// The most text that all users' rules may take. A cluster sends the whole table with each change.
 const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -31,8 +31,9 @@ pub struct Users {
 
 /// A change of the users.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum UserEdit {
+pub enum UserEdit {
     /// ACL SETUSER. `has_all_channels` is `acl-pubsub-default`.
+    #[allow(missing_docs, reason = "the fields are its arguments")]
     Set { name: Vec<u8>, rules: Vec<Vec<u8>>, has_all_channels: bool },
     /// ACL DELUSER.
     Delete(Vec<Vec<u8>>),
@@ -130,7 +131,8 @@ impl Users {
         self.authenticate(DEFAULT_USER.as_bytes(), password.as_bytes()).is_some()
     }
 
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
+    /// The user with this name.
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.by_name.get(str::from_utf8(name).ok()?)
     }
 

@@ -17,11 +17,11 @@
 use std::sync::Arc;
 
 use cluster::{Classes, Node, NodeId, SLOT_COUNT};
+use interface::CommandError;
+use interface::config::CacheSettings;
 use keyspace::{Shards, SlotMap};
 
 use crate::cluster::{ClusterState, Clustering};
-use crate::config::{CacheSettings, EndpointType};
-use crate::error::CommandError;
 use crate::persistence::SaveState;
 use crate::session::{ClientIndex, Clients};
 use crate::stats::Incidents;
@@ -44,7 +44,7 @@ const DOWN_FOR_WRITES: CommandError =
 
 /// Why a request is not served here.
 #[derive(Debug)]
-pub(crate) enum SlotError {
+pub enum SlotError {
     /// Its keys belong to different slots.
     CrossSlot,
     /// Another node serves its slot.
@@ -83,11 +83,11 @@ const WORDS: usize = SLOT_COUNT as usize / u64::BITS as usize;
 #[derive(Default)]
 pub struct LocalNode {
     /// `None` on a standalone server.
-    pub(crate) membership: Option<Box<ClusterMember>>,
+    pub membership: Option<Box<ClusterMember>>,
 }
 
 /// One core's copy of the cluster state.
-pub(crate) struct ClusterMember {
+pub struct ClusterMember {
     pub clustering: Clustering,
     /// The state that this core currently applies.
     pub cluster_state: Arc<ClusterState>,
@@ -206,19 +206,6 @@ impl ClusterMember {
     /// True if the previous owner may still serve this slot.
     pub(crate) fn is_closed(&self, slot: u16) -> bool {
         self.unsettled.contains(&self.cluster_state.view.owned_since(slot))
-    }
-}
-
-impl EndpointType {
-    /// The address to give to a client; `None` means the one that it already uses.
-    pub(crate) fn select<'n>(self, ip: &'n str, hostname: &'n str) -> Option<&'n str> {
-        match self {
-            EndpointType::Ip => Some(ip).filter(|ip| !ip.is_empty()),
-            // Redis reports `?` for a hostname that is not configured.
-            EndpointType::Hostname if hostname.is_empty() => Some("?"),
-            EndpointType::Hostname => Some(hostname),
-            EndpointType::UnknownEndpoint => None,
-        }
     }
 }
 
@@ -343,7 +330,7 @@ impl LocalNode {
     }
 
     /// Refuses a request while this node has no lease.
-    pub(crate) fn check_leased(&self) -> Result<(), SlotError> {
+    pub fn check_leased(&self) -> Result<(), SlotError> {
         if self.is_leased() { Ok(()) } else { Err(SlotError::Refused(NO_LEASE)) }
     }
 

@@ -13,11 +13,9 @@ pub(crate) use self::membership::{ClusterMember, SlotError};
 pub use self::proof::ReplicaProof;
 pub use self::state::{ClusterState, ClusterStats, Clustering, RaftFault, ViewStore};
 
-/// Test double that persists no cluster state.
-#[cfg(test)]
-pub(crate) struct NoPersistence;
+/// Persists no cluster state, for tests.
+pub struct NoPersistence;
 
-#[cfg(test)]
 impl ViewStore for NoPersistence {
     fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) {}
 

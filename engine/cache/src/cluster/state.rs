@@ -74,7 +74,7 @@ impl ClusterState {
     }
 
     /// True if `slot` belongs to another shard than this node's. Any keys in it are on their way here, or left over.
-    pub(crate) fn is_of_other_shard(&self, slot: u16) -> bool {
+    pub fn is_of_other_shard(&self, slot: u16) -> bool {
         self.view.owner(slot).is_some_and(|owner| owner.id != self.own && Some(owner.id) != self.myself().primary)
     }
 
@@ -294,12 +294,12 @@ impl Clustering {
 
     /// Locks the set of slots that an operator has asked to migrate key by key, as in Redis. Pinion migrates each of
     /// them as a whole instead.
-    pub(crate) fn migrating(&self) -> MutexGuard<'_, BTreeSet<u16>> {
+    pub fn migrating(&self) -> MutexGuard<'_, BTreeSet<u16>> {
         lock(&self.0.migrating)
     }
 
     /// Locks the set of this node's slots that CLUSTER SETSLOT has assigned to other nodes.
-    pub(crate) fn departing(&self) -> MutexGuard<'_, BTreeSet<u16>> {
+    pub fn departing(&self) -> MutexGuard<'_, BTreeSet<u16>> {
         lock(&self.0.departing)
     }
 
@@ -378,7 +378,7 @@ impl Clustering {
     }
 
     /// Records that the previous owner has stopped serving the slots that move here in `epoch`.
-    pub(crate) fn release(&self, epoch: u64) {
+    pub fn release(&self, epoch: u64) {
         let mut released = lock(&self.0.released);
         released.insert(epoch);
         if released.len() > RELEASED_MAX {

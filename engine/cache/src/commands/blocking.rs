@@ -3,15 +3,16 @@
 //! A command runs once when it arrives. If it blocks, it runs again on a key's core whenever that key may be ready.
 //! Such a retry skips the keys that other cores own.
 
+use data::collection::count_is_long;
+use data::list::{self, LMOVE, LMPOP, LPOP, RPOP, RPOPLPUSH, Side};
+use data::zset::{self, ZMPOP, ZPOPMAX, ZPOPMIN};
+use interface::spec::{ACCESS_TAKE, Keys, Spec, flag};
+use interface::text::number;
+use interface::{Call, CommandError, Dataset};
 use keyspace::Type;
 use protocol::{Arg, Reply};
 
-use crate::commands::collection::count_is_long;
-use crate::commands::list::{self, LMOVE, LMPOP, LPOP, RPOP, RPOPLPUSH, Side};
-use crate::commands::zset::{self, ZMPOP, ZPOPMAX, ZPOPMIN};
-use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Dataset, Outcome, blocking};
-use crate::spec::{ACCESS_TAKE, Keys, Spec, flag};
-use crate::text::number;
+use crate::dispatch::{BlockCondition, Cache, Outcome, blocking};
 
 /// Converts a timeout in seconds to a deadline in monotonic microseconds. `None` means no timeout.
 fn until_us(dataset: &Dataset, seconds: &[u8]) -> Result<Option<u64>, CommandError> {
@@ -234,7 +235,7 @@ pub(crate) fn bzmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::{Rig, check};
+    use rig::{Rig, check};
 
     /// Blocks one client on `command`, runs `change` from another client, and checks the first one's reply.
     #[track_caller]

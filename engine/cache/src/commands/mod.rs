@@ -1,84 +1,93 @@
-//! Command implementations, grouped by data type or subject.
+//! The commands that work on data but need the dispatcher too: they block, span cores, or run other commands.
 //!
-//! To add a command, write its `Spec`, function and tests in the file of its group, and add one line to `spec::list`.
-//! The function takes a `&mut Dataset` if it touches only data, and otherwise the `&mut Cache`.
+//! To add a command, write its `Spec`, function and tests in the file of its group, and add one line to `COMMANDS`.
 
-use protocol::Reply;
+pub use self::scripting::function::load_functions;
+use crate::core_commands;
+use crate::dispatch::CoreCommand;
 
-use crate::dispatch::{Cache, Call, Dataset, FinishReply, Outcome};
-use crate::spec::list::for_each_command;
-use crate::spec::{COMMAND_COUNT, Command, Spec, flag};
-
-pub use scripting::function::load_functions;
-
-mod bitmap;
 mod blocking;
-mod cluster;
-mod collection;
-pub(crate) mod connection;
-mod geo;
-mod hash;
-mod hyperloglog;
-mod keyspace;
-mod list;
+mod cluster_scan;
+mod flush;
+mod invalidate;
+mod migrate;
 mod pubsub;
+mod scan;
 mod scripting;
-mod server;
-mod set;
-mod stream;
-pub(crate) mod string;
+mod sort;
+mod stream_read;
 mod transaction;
-mod zset;
+mod versioned;
 
-type Handler = fn(&mut Cache, &Call<'_>, &mut Reply<'_>) -> Outcome;
-
-/// What a command's function takes.
-trait Receiver {
-    const IS_CACHE: bool;
-}
-
-impl Receiver for Cache {
-    const IS_CACHE: bool = true;
-}
-
-impl Receiver for Dataset {
-    const IS_CACHE: bool = false;
-}
-
-/// Adds `flag::NEEDS_OWNER` if the function takes the `Cache`, unless it is known to use only the caller's session.
-const fn with_owner_flag<T: Receiver, R>(
-    spec: Spec,
-    command: Command,
-    _: fn(&mut T, &Call<'_>, &mut Reply<'_>) -> R,
-) -> Spec {
-    use Command::{Exec, Sort, SortRo, Watch, Xread, Xreadgroup};
-    let needs_owner = T::IS_CACHE && !matches!(command, Exec | Watch | Sort | SortRo | Xread | Xreadgroup);
-    Spec { flags: spec.flags | if needs_owner { flag::NEEDS_OWNER } else { 0 }, ..spec }
-}
-
-macro_rules! tables {
-    ($($variant:ident => $($module:ident::)+{$spec:ident, $function:ident};)*) => {
-        /// Every spec, indexed by `Command`. Lower layers name it `crate::SPECS`, so they do not import this module.
-        pub(crate) const SPECS: &[Spec] = &[$(
-            with_owner_flag($($module::)+$spec, Command::$variant, $($module::)+$function)
-        ),*];
-
-        /// The handlers, indexed by `Command`. A table is used instead of one `match`: with all handlers inlined there,
-        /// every call would pay for the registers and stack frame of the largest.
-        static HANDLERS: [Handler; COMMAND_COUNT] = [$(|cache, call, reply| {
-            let start = reply.mark();
-            $($module::)+$function(cache, call, reply).finish_reply(cache, call, reply, start)
-        }),*];
-    };
-}
-
-for_each_command!(tables);
-
-impl Cache {
-    /// Runs the handler of `call`'s command.
-    #[inline]
-    pub(crate) fn perform(&mut self, call: &Call<'_>, reply: &mut Reply<'_>) -> Outcome {
-        debug_assert!(call.command.spec().keys.is_empty() || self.is_replaying() == self.is_replicated(call));
-        HANDLERS[call.command.index()](self, call, reply)
-    }
-}
+/// The commands of this crate.
+pub const COMMANDS: &[CoreCommand] = core_commands! {
+    blocking::{BLPOP, blpop};
+    blocking::{BRPOP, brpop};
+    blocking::{BLMPOP, blmpop};
+    blocking::{BLMOVE, blmove};
+    blocking::{BRPOPLPUSH, brpoplpush};
+    blocking::{BZPOPMIN, bzpopmin};
+    blocking::{BZPOPMAX, bzpopmax};
+    blocking::{BZMPOP, bzmpop};
+    stream_read::{XREAD, xread};
+    stream_read::{XREADGROUP, xreadgroup};
+    sort::{SORT, sort};
+    sort::{SORT_RO, sort_ro};
+    invalidate::{INVALIDATE, invalidate};
+    versioned::{VGET, vget};
+    versioned::{VSET, vset};
+    versioned::{VDEL, vdel};
+    migrate::{MIGRATE, migrate};
+    scan::{RANDOMKEY, randomkey};
+    scan::{SCAN, scan};
+    cluster_scan::{CLUSTERSCAN, clusterscan};
+    scan::{KEYS, keys};
+    flush::{DBSIZE, dbsize};
+    flush::{FLUSHDB, flushdb};
+    flush::{FLUSHALL, flushall};
+    flush::{SWAPDB, swapdb};
+    transaction::{MULTI, multi};
+    transaction::{EXEC, exec};
+    transaction::{DISCARD, discard};
+    transaction::{WATCH, watch};
+    transaction::{UNWATCH, unwatch};
+    scripting::{EVAL, eval};
+    scripting::{EVAL_RO, eval};
+    scripting::{EVALSHA, eval};
+    scripting::{EVALSHA_RO, eval};
+    scripting::{SCRIPT, container};
+    scripting::{SCRIPT_LOAD, load};
+    scripting::{SCRIPT_EXISTS, exists};
+    scripting::{SCRIPT_SHOW, show};
+    scripting::{SCRIPT_FLUSH, flush};
+    scripting::{SCRIPT_KILL, kill};
+    scripting::{SCRIPT_DEBUG, debug};
+    scripting::{SCRIPT_HELP, help};
+    scripting::function::{FCALL, fcall};
+    scripting::function::{FCALL_RO, fcall};
+    scripting::function::{FUNCTION, container};
+    scripting::function::{FUNCTION_LOAD, load};
+    scripting::function::{FUNCTION_DELETE, delete};
+    scripting::function::{FUNCTION_FLUSH, flush};
+    scripting::function::{FUNCTION_LIST, list};
+    scripting::function::{FUNCTION_DUMP, dump};
+    scripting::function::{FUNCTION_RESTORE, restore};
+    scripting::function::{FUNCTION_STATS, stats};
+    scripting::function::{FUNCTION_KILL, kill};
+    scripting::function::{FUNCTION_HELP, help};
+    pubsub::{SUBSCRIBE, subscribe};
+    pubsub::{PSUBSCRIBE, subscribe};
+    pubsub::{SSUBSCRIBE, subscribe};
+    pubsub::{UNSUBSCRIBE, unsubscribe};
+    pubsub::{PUNSUBSCRIBE, unsubscribe};
+    pubsub::{SUNSUBSCRIBE, unsubscribe};
+    pubsub::{PUBLISH, publish};
+    pubsub::{SPUBLISH, publish};
+    pubsub::{PUBSUB, container};
+    pubsub::{PUBSUB_CHANNELS, channels};
+    pubsub::{PUBSUB_NUMPAT, numpat};
+    pubsub::{PUBSUB_NUMSUB, numsub};
+    pubsub::{PUBSUB_SHARDCHANNELS, channels};
+    pubsub::{PUBSUB_SHARDNUMSUB, numsub};
+    pubsub::{PUBSUB_HELP, help};
+};

@@ -2,17 +2,18 @@
 
 use protocol::Reply;
 
-pub(crate) use crate::commands::server::command::{container, help};
-use crate::dispatch::{Cache, Call, CommandError, Outcome, proxy, pubsub};
+use interface::spec::{Command, Spec, category, flag};
+use interface::{Call, CommandError};
+pub(crate) use interface::{container, help};
+
+use crate::dispatch::{Cache, Outcome, proxy, pubsub};
 use crate::pubsub::TopicName;
 use crate::session::SubscriptionKind;
-use crate::spec::{Command, Spec, category, flag};
 
 fn kind_of(command: Command) -> SubscriptionKind {
     match command {
-        Command::Psubscribe | Command::Punsubscribe => SubscriptionKind::Pattern,
-        Command::Ssubscribe | Command::Sunsubscribe | Command::Spublish => SubscriptionKind::Shard,
-        Command::PubsubShardchannels | Command::PubsubShardnumsub => SubscriptionKind::Shard,
+        Command::PSUBSCRIBE | Command::PUNSUBSCRIBE => SubscriptionKind::Pattern,
+        _ if command.has(flag::SHARDED) => SubscriptionKind::Shard,
         _ => SubscriptionKind::Channel,
     }
 }
@@ -43,13 +44,14 @@ pub(crate) const PUBSUB: Spec = Spec {
 
 const SUBCOMMAND: Spec = Spec { flags: flag::PUBSUB | flag::LOADING | flag::STALE, ..PUBSUB };
 
-pub(crate) const SUBSCRIBE: Spec = Spec { ..SUBSCRIPTION };
+pub(crate) const SUBSCRIBE: Spec = Spec { flags: SUBSCRIPTION.flags | flag::WHILE_SUBSCRIBED, ..SUBSCRIPTION };
 
 pub(crate) const PSUBSCRIBE: Spec = Spec {
     name: "psubscribe",
     syntax: "pattern [pattern ...]",
     complexity: "O(N) where N is the number of patterns",
     summary: "Subscribes to all channels that match the patterns.",
+    flags: SUBSCRIPTION.flags | flag::WHILE_SUBSCRIBED,
     ..SUBSCRIPTION
 };
 
@@ -58,6 +60,7 @@ pub(crate) const SSUBSCRIBE: Spec = Spec {
     syntax: "shardchannel [shardchannel ...]",
     since: "7.0.0",
     summary: "Subscribes to shard channels.",
+    flags: SUBSCRIPTION.flags | flag::SHARDED | flag::WHILE_SUBSCRIBED,
     ..SUBSCRIPTION
 };
 
@@ -74,6 +77,7 @@ pub(crate) const UNSUBSCRIBE: Spec = Spec {
     arity: -1,
     syntax: "[channel [channel ...]]",
     summary: "Unsubscribes from the given channels, or from all.",
+    flags: SUBSCRIPTION.flags | flag::WHILE_SUBSCRIBED,
     ..SUBSCRIPTION
 };
 
@@ -83,6 +87,7 @@ pub(crate) const PUNSUBSCRIBE: Spec = Spec {
     syntax: "[pattern [pattern ...]]",
     complexity: "O(N) where N is the number of patterns",
     summary: "Unsubscribes from the given patterns, or from all.",
+    flags: SUBSCRIPTION.flags | flag::WHILE_SUBSCRIBED,
     ..SUBSCRIPTION
 };
 
@@ -92,6 +97,7 @@ pub(crate) const SUNSUBSCRIBE: Spec = Spec {
     syntax: "[shardchannel [shardchannel ...]]",
     since: "7.0.0",
     summary: "Unsubscribes from the given shard channels, or from all.",
+    flags: SUBSCRIPTION.flags | flag::SHARDED | flag::WHILE_SUBSCRIBED,
     ..SUBSCRIPTION
 };
 
@@ -117,12 +123,13 @@ pub(crate) const SPUBLISH: Spec = Spec {
     since: "7.0.0",
     complexity: "O(N) where N is the number of subscribers",
     summary: "Sends a message to the subscribers of a shard channel.",
+    flags: PUBLISH.flags | flag::SHARDED,
     ..PUBLISH
 };
 
 pub(crate) fn publish(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
     let count = cache.publish(kind_of(call.command), call.arg(1), &call.request.args()[2]);
-    if cache.is_clustered() && call.command == Command::Publish {
+    if cache.is_clustered() && call.command == Command::PUBLISH {
         proxy::broadcast(cache, call);
     } else {
         cache.propagate_verbatim(call);
@@ -142,6 +149,7 @@ pub(crate) const PUBSUB_SHARDCHANNELS: Spec = Spec {
     name: "pubsub|shardchannels",
     since: "7.0.0",
     summary: "Returns the shard channels that have subscribers.",
+    flags: PUBSUB_CHANNELS.flags | flag::SHARDED,
     ..PUBSUB_CHANNELS
 };
 
@@ -172,6 +180,7 @@ pub(crate) const PUBSUB_SHARDNUMSUB: Spec = Spec {
     syntax: "[shardchannel [shardchannel ...]]",
     since: "7.0.0",
     summary: "Returns the number of subscribers of each shard channel.",
+    flags: PUBSUB_NUMSUB.flags | flag::SHARDED,
     ..PUBSUB_NUMSUB
 };
 
@@ -207,7 +216,7 @@ pub(crate) const PUBSUB_HELP: Spec = Spec {
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::{Rig, check};
+    use rig::{Rig, check};
 
     #[test]
     fn subscriptions_are_confirmed() {

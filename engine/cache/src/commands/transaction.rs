@@ -3,10 +3,11 @@
 //! If a transaction may need memory that cannot be freed, EXEC rejects all of it. Otherwise some commands would run and
 //! others fail with `-OOM`.
 
+use interface::spec::{Keys, Spec, category, flag};
+use interface::{Call, CommandError};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Outcome, exec, room, transaction};
-use crate::spec::{Keys, Spec, category, flag};
+use crate::dispatch::{Cache, Outcome, exec, room, transaction};
 
 const TRANSACTION: Spec = Spec {
     flags: flag::NOSCRIPT | flag::LOADING | flag::STALE | flag::FAST | flag::ALLOW_BUSY,
@@ -40,7 +41,8 @@ pub(crate) const EXEC: Spec = Spec {
         | flag::SKIP_SLOWLOG
         | flag::BARRIER
         | flag::NO_QUEUE
-        | flag::COMPLEX_ROUTING,
+        | flag::COMPLEX_ROUTING
+        | flag::USES_ONLY_SESSION,
     since: "1.2.0",
     summary: "Runs the queued commands, unless a watched key has changed.",
     complexity: "Depends on the queued commands.",
@@ -107,7 +109,7 @@ pub(crate) const WATCH: Spec = Spec {
     name: "watch",
     arity: -2,
     syntax: "key [key ...]",
-    flags: TRANSACTION.flags | flag::NO_MULTI | flag::NEEDS_SESSION | flag::COMPLEX_ROUTING,
+    flags: TRANSACTION.flags | flag::NO_MULTI | flag::NEEDS_SESSION | flag::COMPLEX_ROUTING | flag::USES_ONLY_SESSION,
     keys: Keys::every(1, &["RO"]),
     since: "2.2.0",
     summary: "Makes the next EXEC conditional on these keys being unchanged.",
@@ -145,7 +147,7 @@ pub(crate) fn unwatch(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::{Rig, check};
+    use rig::{Rig, check};
 
     const OUT_OF_MEMORY: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
     const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.";
@@ -220,7 +222,7 @@ mod tests {
             ("PING", "+QUEUED"),
             ("EXEC", "[+PONG]"),
         ]);
-        assert_eq!(rig.cache().client_resources(), crate::ClientResources::default());
+        assert_eq!(rig.cache().client_resources(), Default::default());
     }
 
     #[test]

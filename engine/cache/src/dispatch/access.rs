@@ -10,17 +10,17 @@
 use std::sync::Arc;
 
 use cluster::NodeId;
+use interface::CommandError;
+use interface::spec::Command;
 use keyspace::CoreSet;
 use protocol::memcache::binary::{Header, Status};
 use protocol::{Arg, Reply, Request};
 
 use crate::acl::{Credential, LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation, equivalent};
 use crate::dispatch::{Cache, Context, Effect, Event, FILE_POLL_US, JobState, Lookup, Outcome, blocking};
-use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
-use crate::spec::Command;
-use crate::spec::memcache::Verb;
 use crate::stats::Incident;
+use crate::verbs::Verb;
 use crate::wait::{Wait, WaitReason};
 
 impl Cache {
@@ -44,9 +44,19 @@ impl Cache {
 
     /// Applies `rename-command` to the requests with keys of a new memcached client.
     pub fn hide_renamed_verbs(&mut self, client: ClientIndex) {
-        use Command::{Append, Decrby, Del, Expire, Get, Getex, Incrby, Set};
         let renames = &self.settings.rename_command;
-        let hides = [Append, Decrby, Del, Expire, Get, Getex, Incrby, Set].into_iter().any(|it| renames.hides(it));
+        let hides = [
+            Command::APPEND,
+            Command::DECRBY,
+            Command::DEL,
+            Command::EXPIRE,
+            Command::GET,
+            Command::GETEX,
+            Command::INCRBY,
+            Command::SET,
+        ]
+        .into_iter()
+        .any(|it| renames.hides(it));
         self.clients.get_mut(client).set_mode(mode::HIDES_VERBS, hides);
     }
 
@@ -79,7 +89,7 @@ impl Cache {
 }
 
 /// Logs a client in with a password. `command` is the name under which ACL LOG records a failure.
-pub(crate) fn authenticate(
+pub fn authenticate(
     cache: &mut Cache,
     client: ClientIndex,
     command: &[u8],
@@ -114,7 +124,7 @@ fn note_failed_login(cache: &mut Cache, client: ClientIndex, credential: Credent
 /// Takes a client out of the reserve if its request is a node's valid login. Returns false otherwise.
 #[cold]
 pub(super) fn leave_reserve(cache: &mut Cache, Context { client, prepared, request }: Context<'_>) -> bool {
-    let is_login = prepared.is(Command::Auth) && request.len() == 3 && request.arg(1) == NODE_USER.as_bytes();
+    let is_login = prepared.is(Command::AUTH) && request.len() == 3 && request.arg(1) == NODE_USER.as_bytes();
     let is_node = is_login && cache.acl.shared.is_secret(request.arg(2));
     if is_login && !is_node {
         note_failed_login(cache, client, Credential::Password, b"AUTH", NODE_USER.as_bytes());
@@ -124,7 +134,7 @@ pub(super) fn leave_reserve(cache: &mut Cache, Context { client, prepared, reque
 }
 
 /// Returns a client to the state of a new connection.
-pub(crate) fn log_out(cache: &mut Cache, client: ClientIndex) {
+pub fn log_out(cache: &mut Cache, client: ClientIndex) {
     let session = cache.clients.get_mut(client);
     session.set_user(Arc::clone(cache.acl.default_user()));
     session.set_mode(mode::UNAUTHENTICATED, cache.acl.requires_auth);
@@ -177,7 +187,7 @@ pub(crate) fn deny(cache: &mut Cache, client: ClientIndex, violation: Violation,
 /// Replies to a queued command that its user may no longer run.
 #[cold]
 pub(super) fn deny_queued(cache: &mut Cache, cx: Context<'_>, violation: Violation, reply: &mut Reply<'_>) {
-    cache.clients.get_mut(cx.client).set_last_command(Command::Exec);
+    cache.clients.get_mut(cx.client).set_last_command(Command::EXEC);
     let session = cache.clients.get(cx.client);
     let (user, line) = (Arc::clone(session.user()), session.line(cache.now));
     record(cache, &user, ("multi", line), violation, cx.request.args());
@@ -224,7 +234,7 @@ fn record_in_script(cache: &mut Cache, (user, client_id): (&User, u64), violatio
 
 /// Applies the users in effect to this core's sessions, if they have changed.
 #[cold]
-pub(crate) fn refresh(cache: &mut Cache) {
+pub fn refresh(cache: &mut Cache) {
     if !cache.acl.is_stale() {
         return;
     }
@@ -271,7 +281,7 @@ fn close_former_nodes(cache: &mut Cache) {
 
 /// True if a client's login may rest on other users than the cluster's: this node has missed a change, or may yet join
 /// another cluster. Other nodes are exempt once they have a secret to log in with.
-pub(crate) fn is_login_unconfirmed(cache: &Cache, client: ClientIndex) -> bool {
+pub fn is_login_unconfirmed(cache: &Cache, client: ClientIndex) -> bool {
     let may_yet_join = cache.cluster.clustering().is_some_and(|it| it.cluster_state().view.assigned_slots() == 0);
     !cache.clients.get(client).user().is_node() && (may_yet_join || cache.acl.table.version > 0 && lacks_lease(cache))
 }
@@ -282,12 +292,12 @@ fn lacks_lease(cache: &Cache) -> bool {
 }
 
 /// Starts a change of the users by `client`, whose own connection then stays open until `end_change`.
-pub(crate) fn begin_change(cache: &mut Cache, client: ClientIndex) {
+pub fn begin_change(cache: &mut Cache, client: ClientIndex) {
     cache.clients.get_mut(client).closes_after_acl_reply.get_or_insert(false);
 }
 
 /// Replies to a command that has changed the users. True if the connection must be closed after the reply.
-pub(crate) fn end_change(
+pub fn end_change(
     cache: &mut Cache,
     client: ClientIndex,
     command: Command,
@@ -295,7 +305,7 @@ pub(crate) fn end_change(
     reply: &mut Reply<'_>,
 ) -> bool {
     match outcome {
-        Ok(deleted) if command == Command::AclDeluser => reply.integer(*deleted as i64),
+        Ok(deleted) if command == Command::ACL_DELUSER => reply.integer(*deleted as i64),
         Ok(_) => reply.ok(),
         Err(error) => {
             cache.statistics.failed(command);
@@ -307,7 +317,7 @@ pub(crate) fn end_change(
 
 /// A command that replies once the cluster has confirmed or refused its change of the users.
 #[derive(Debug)]
-pub(crate) struct UserChangeWait(pub Command, pub UserChange);
+pub struct UserChangeWait(pub Command, pub UserChange);
 
 impl Event for UserChangeWait {
     fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
@@ -342,7 +352,7 @@ fn may_keep_receiving(cache: &Cache, session: &Session, user: &User) -> bool {
     has_channels
         && !is_demoted_node
         && broadcast.is_none_or(|tracking| tracking.prefixes.iter().all(|prefix| user.may_read_prefix(prefix)))
-        && (!session.is_monitor || user.check(Command::Monitor, &[], session.database()).is_ok())
+        && (!session.is_monitor || user.check(Command::MONITOR, &[], session.database()).is_ok())
 }
 
 fn context_of(session: &Session) -> &'static str {

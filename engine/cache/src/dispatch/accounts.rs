@@ -1,11 +1,10 @@
 //! Fills in a core's accounts, charges them against the memory limit, and refuses what nothing would drain.
 
-use super::{Cache, Call, blocking};
+use interface::{Call, CommandError};
+
+use super::{Cache, blocking};
 use crate::accounts::{Account, AccountBytes};
-use crate::error::CommandError;
-
 use crate::session::ClientIndex;
-
 use crate::stats::CommandLog;
 
 /// Tombstones, hot key copies and the sets of a snapshot take less than `maxmemory` divided by this.
@@ -75,7 +74,7 @@ impl Cache {
         let bounds = &mut self.accounts.bounds;
         bounds[Account::Connections] = connection_bytes_max;
         bounds[Account::Metadata] = limit_bytes / METADATA_DIVISOR + prefetch_bytes;
-        bounds[Account::Ssd] = (self.dataset.fetches.held_bytes_max * self.dataset.shards.core_count()) as u64;
+        bounds[Account::Ssd] = (self.fetches.held_bytes_max * self.dataset.shards.core_count()) as u64;
         bounds[Account::Scripts] = self.dataset.settings.script_bytes_max(self.host_memory_bytes);
         if self.dataset.shards.core().index() == 0 {
             self.primary_role.set_stream_bytes_max(bounds[Account::Replication]);
@@ -128,12 +127,12 @@ impl Cache {
     }
 
     /// Like `check_subscription_room`, for a name that a client gives itself. A short one always fits.
-    pub(crate) fn check_name_room(&self, name: &[u8]) -> Result<(), CommandError> {
+    pub fn check_name_room(&self, name: &[u8]) -> Result<(), CommandError> {
         if name.len() <= NAME_EXEMPT_BYTES { Ok(()) } else { self.check_subscription_room(name.len()) }
     }
 
     /// Fails unless the account of subscriptions has room for `bytes`. Waiting would not help, since nothing drains it.
-    pub(crate) fn check_subscription_room(&self, bytes: usize) -> Result<(), CommandError> {
+    pub fn check_subscription_room(&self, bytes: usize) -> Result<(), CommandError> {
         let bound = self.accounts.bounds[Account::Subscriptions];
         if self.accounts.others[Account::Subscriptions] + (self.subscription_bytes() + bytes) as u64 <= bound {
             return self.check_room();

@@ -6,6 +6,9 @@
 //!
 //! Invariant: the order of the checks decides which error a client sees, so it is part of each protocol.
 
+use interface::CommandError;
+use interface::modes::cache_mode;
+use interface::spec::{Command, flag};
 use keyspace::Busy;
 use protocol::memcache::binary::Header;
 use protocol::{Arg, Reply, Request};
@@ -15,11 +18,8 @@ use crate::cluster::SlotError;
 use crate::dispatch::{
     Cache, Context, Lookup, Outcome, access, full_accounts, pause, proxy, round, slots, steps, transaction,
 };
-use crate::error::CommandError;
-use crate::modes::cache_mode;
 use crate::session::{ClientIndex, mode};
-use crate::spec::memcache::{self, Verb};
-use crate::spec::{Command, flag};
+use crate::verbs::{self, Verb};
 use crate::wait::{Wait, WaitReason};
 
 /// The memcached reply while a slow script holds the shards.
@@ -99,8 +99,8 @@ impl Flags {
     fn of(cache: &Cache, cx: Context<'_>) -> Option<Flags> {
         let session = cache.clients.get(cx.client);
         let own = match cx.prepared.lookup {
-            Lookup::Command(Command::Exec) => {
-                let own = Command::Exec.spec().flags;
+            Lookup::Command(Command::EXEC) => {
+                let own = Command::EXEC.spec().flags;
                 return Some(Flags {
                     own,
                     any: own | session.queued_flags(),
@@ -150,11 +150,11 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
                     check_slots(cache, cx).map_err(Denial::Slot)?;
                 }
                 check_writable(cache, flags)?;
-                if command == Command::Ping {
+                if command == Command::PING {
                     check_disk(cache)?;
                 }
             }
-            if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.is_allowed_while_subscribed() {
+            if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.has(flag::WHILE_SUBSCRIBED) {
                 return Err(Denial::SubscriberMode);
             }
             check_not_held(cache, cx, flags)?;
@@ -287,7 +287,7 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
     {
         return outcome;
     }
-    let is_exec = command == Command::Exec;
+    let is_exec = command == Command::EXEC;
     // EXEC itself is allowed while the data is loading or stale. The denial is then due to a queued command, so it does
     // not count as a rejected EXEC.
     if !(is_exec && matches!(denial, Denial::Loading | Denial::PrimaryDown)) {
@@ -325,7 +325,7 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
 
 fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
     // The client would take a reply to a `noreply` request for that of its next request.
-    let is_silent = || memcache::is_silent(verb, protocol::memcache::split_value(cx.request).0);
+    let is_silent = || verbs::is_silent(verb, protocol::memcache::split_value(cx.request).0);
     match denial {
         Denial::Slot(error) => return proxy::forward_memcache(cache, cx, verb, error, reply),
         Denial::Unauthenticated => return cache.authenticate_memcache(cx, verb, reply),
@@ -335,7 +335,7 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
                 return access::deny_binary(header, reply);
             }
             if !is_silent() {
-                reply.memcache_status(None, memcache::DENIED.as_bytes());
+                reply.memcache_status(None, verbs::DENIED.as_bytes());
             }
         }
         _ if is_silent() => cache.effects.incidents.note_unseen_failure(),
@@ -346,7 +346,7 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
 
 fn memcache_error(denial: &Denial) -> &'static str {
     match denial {
-        Denial::Unauthenticated | Denial::Forbidden(_) => memcache::DENIED,
+        Denial::Unauthenticated | Denial::Forbidden(_) => verbs::DENIED,
         Denial::Loading => "SERVER_ERROR loading the dataset in memory",
         Denial::PrimaryDown => "SERVER_ERROR the link with the master is down",
         Denial::ReadOnly => "SERVER_ERROR read only replica",
@@ -385,8 +385,7 @@ fn check_loaded(cache: &mut Cache, cx: Context<'_>, flags: Flags) -> Result<(), 
 /// loading until its next sync, which may never come.
 #[cold]
 fn abandons_sync(cache: &Cache, cx: Context<'_>) -> bool {
-    use Command::{ClusterFailover, ClusterReplicate, ClusterReset};
-    matches!(cx.prepared.lookup, Lookup::Command(ClusterFailover | ClusterReplicate | ClusterReset))
+    cx.prepared.has(flag::CHANGES_ROLE)
         && cache.cluster.clustering().is_some_and(|it| it.copy().is_loaded && !it.has_copy())
         && cache.is_replica()
         && !cache.replica_role.stats().is_syncing
@@ -420,7 +419,7 @@ fn needs_current_users(cache: &Cache, cx: Context<'_>, checked: &Result<(), Slot
     let (session, flags) = (cache.clients.get(cx.client), Flags::of(cache, cx).map_or(0, |flags| flags.any));
     match (cx.prepared.lookup, checked) {
         _ if session.user().is_node() || cache.needs_auth(cx.client) => false,
-        (Lookup::Command(Command::AclSetuser | Command::AclDeluser | Command::AclLoad), _) => true,
+        (Lookup::Command(command), _) if command.has(flag::CHANGES_USERS) => true,
         (_, Ok(())) if flags & WRITES == 0 && cache.cluster.reads_when_down(&cache.settings) => false,
         (Lookup::Memcache(_), _) => cx.prepared.has_key || flags & WRITES != 0,
         (_, Err(_)) => cache.settings.cluster_proxy || session.is_peer,
@@ -482,7 +481,7 @@ fn check_not_held(cache: &Cache, cx: Context<'_>, flags: Flags) -> Result<(), De
 fn check_not_shed(cache: &mut Cache, client: ClientIndex, command: Command, flags: Flags) -> Result<(), Denial> {
     if !cache.modes.any(cache_mode::SHEDDING)
         || flags.any & (flag::EXPENSIVE | flag::RUNS_SCRIPT) == 0
-        || command != Command::Exec && cache.clients.get(client).modes() & mode::TRANSACTION != 0
+        || command != Command::EXEC && cache.clients.get(client).modes() & mode::TRANSACTION != 0
     {
         return Ok(());
     }
@@ -498,7 +497,7 @@ fn pause_wait(cache: &Cache, flags: Flags) -> Option<Wait> {
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::Rig;
+    use rig::Rig;
 
     const NO_REPLICAS: &str = "-NOREPLICAS Not enough good replicas to write.";
 

@@ -12,15 +12,15 @@
 use std::sync::Arc;
 
 use hashbrown::HashTable;
+use interface::modes::cache_mode;
+use interface::spec::{Command, flag};
 use keyspace::Busy;
 use protocol::{Reply, Request};
 
 use crate::acl::User;
 use crate::dispatch::{Cache, Caller, Context, Lookup, Outcome, Prepared, access, proxy, transaction};
-use crate::modes::cache_mode;
 use crate::scripting::ScriptCaller;
 use crate::session::{ClientIndex, Transaction, Watch, mode};
-use crate::spec::{Command, flag};
 
 /// A larger transaction borrows the shards, so that envelopes stay small.
 const TRANSACTION_BYTES_MAX: usize = 256 * 1024;
@@ -73,10 +73,10 @@ impl Prepared {
 impl Cache {
     /// Takes the attachment of a request whose outcome was `Outcome::OtherCore` from its session.
     pub fn take_attachment(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> Attachment {
-        if prepared.is(Command::Watch) {
+        if prepared.is(Command::WATCH) {
             return Attachment(Content::Watch(transaction::watch_remote(self, client, &request.args()[1..])));
         }
-        if prepared.is(Command::Exec) {
+        if prepared.is(Command::EXEC) {
             let (queued, watches) = (transaction::take(self, client), transaction::take_watches(self, client));
             return Attachment(Content::Exec(queued, watches));
         }
@@ -110,7 +110,7 @@ impl Cache {
                 // Like any WATCH, it needs no access to values, so a slow script does not prevent it.
                 self.clients.get_mut(ClientIndex::PROXY).select(caller.database());
                 watches.iter().for_each(|watch| transaction::register(self, watch));
-                self.timing.note(Command::Watch);
+                self.timing.note(Command::WATCH);
                 reply.ok();
                 Outcome::Done
             }
@@ -129,7 +129,7 @@ impl Cache {
 
 /// True for the commands that run on another core only with an attachment.
 pub(super) fn needs_attachment(command: Command) -> bool {
-    matches!(command, Command::Exec | Command::Watch) || command.spec().flags & flag::RUNS_SCRIPT != 0
+    matches!(command, Command::EXEC | Command::WATCH) || command.spec().flags & flag::RUNS_SCRIPT != 0
 }
 
 /// True if an attachment can carry everything that a request needs from its session.
@@ -140,8 +140,8 @@ pub(super) fn may_attach(cache: &Cache, cx: Context<'_>, command: Command) -> bo
         return false;
     }
     match command {
-        Command::Watch => transaction::may_watch(cache, &cx.request.args()[1..]),
-        Command::Exec => {
+        Command::WATCH => transaction::may_watch(cache, &cx.request.args()[1..]),
+        Command::EXEC => {
             let is_small = |transaction: &Transaction| transaction.held_bytes() <= TRANSACTION_BYTES_MAX;
             session.modes() & (mode::TRACKING | mode::NO_TOUCH) == 0
                 && session.open_transaction().is_some_and(is_small)
@@ -155,7 +155,7 @@ pub(super) fn may_attach(cache: &Cache, cx: Context<'_>, command: Command) -> bo
 fn may_run_elsewhere(cache: &Cache, exec: Context<'_>, request: Request<'_>) -> bool {
     let Some(command) = Command::find(request.name()) else { return false };
     let spec = command.spec();
-    let is_plain = command == Command::Publish || !spec.keys.is_empty() && spec.flags & flag::NEEDS_SESSION == 0;
+    let is_plain = command == Command::PUBLISH || !spec.keys.is_empty() && spec.flags & flag::NEEDS_SESSION == 0;
     // The user may have lost a permission since the command was queued.
     let is_permitted =
         || access::check(cache, Context::new(exec.client, &cache.prepare(exec.client, request), request));

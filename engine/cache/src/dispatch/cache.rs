@@ -13,6 +13,7 @@
 
 use std::ops::{Deref, DerefMut};
 
+use interface::{CommandError, Dataset};
 use keyspace::{CoreId, EventNames};
 use protocol::Reply;
 
@@ -21,18 +22,22 @@ use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::Config;
 use crate::copies::HotCopies;
+use crate::dispatch::handlers::Handler;
+use crate::dispatch::room::Progress;
 use crate::dispatch::script::slow::Suspension;
+use crate::dispatch::steps::LongCommands;
 use crate::dispatch::tracking_sync::SyncRounds;
-use crate::dispatch::{BlockedClients, Dataset, Effect, Effects, Pause};
-use crate::error::CommandError;
+use crate::dispatch::{BlockedClients, Effect, Effects, Pause};
 use crate::origins::Flights;
 use crate::persistence::SaveState;
 use crate::pubsub::{Monitors, PubSub, TrackingState};
 use crate::replication::{PrimaryRole, ReplicaRole, Replication};
 use crate::scripting::Scripts;
 use crate::session::{ClientIndex, Clients, Session};
+use crate::ssd::DiskFetches;
 use crate::stats::{
-    CommandLog, HotKeys, Incident, Incidents, LatencyMonitor, LogKind, PublishedStatus, Rates, ServerInfo, Timing,
+    CommandLog, HotKeys, Incident, Incidents, LatencyMonitor, LogKind, MemcacheState, PublishedStatus, Rates,
+    ServerInfo, Statistics, Timing,
 };
 use crate::wait::Waits;
 
@@ -42,37 +47,55 @@ use crate::wait::Waits;
 pub struct Cache {
     /// The keys. `Cache` dereferences to it; name the field to borrow it together with another one.
     pub dataset: Dataset,
+    /// What runs each command, by its index.
+    pub(super) handlers: &'static [Handler],
+    /// Requests that wait for the SSD.
+    pub fetches: DiskFetches,
+    /// Calls, times and errors by command.
+    pub statistics: Statistics,
+    pub(crate) memcache: MemcacheState,
+    pub(super) long_commands: LongCommands,
+    pub(super) progress: Progress,
     /// The core whose clients these are. While it stands in for another, the shards are that core's.
     pub(crate) core: CoreId,
-    pub(crate) clients: Clients,
-    pub(crate) acl: CoreAcl,
-    pub(crate) timing: Timing,
+    /// The sessions.
+    pub clients: Clients,
+    /// This core's copy of the users.
+    pub acl: CoreAcl,
+    /// Times the commands of a batch.
+    pub timing: Timing,
     /// Indexed by `LogKind`. They have entries only on `LOG_CORE`.
-    pub(crate) command_logs: [CommandLog; LogKind::ALL.len()],
+    pub command_logs: [CommandLog; LogKind::ALL.len()],
     /// What PINION STATUS replies.
     pub status: PublishedStatus,
     /// The last advice, as text and as JSON.
     pub advice: [PublishedStatus; 2],
-    pub(crate) latency: LatencyMonitor,
+    /// The events of LATENCY.
+    pub latency: LatencyMonitor,
     pub(crate) rates: Rates,
-    pub(crate) hot: HotKeys,
+    /// Hot key detection, and HOTKEYS START.
+    pub hot: HotKeys,
     pub(super) copies: HotCopies,
-    pub(crate) server_info: ServerInfo,
+    /// What the server has published about the process.
+    pub server_info: ServerInfo,
     /// A copy of `server_info` from the last CONFIG RESETSTAT. Counters are reported relative to it.
-    pub(crate) server_info_at_reset: ServerInfo,
+    pub server_info_at_reset: ServerInfo,
     /// Peak memory use over all samples, in bytes.
     pub(crate) used_bytes_max: u64,
-    pub(crate) config: Box<dyn Config>,
+    /// All settings of the process.
+    pub config: Box<dyn Config>,
     /// The pause in effect; see `refresh_pause`.
     pub(crate) pause: Option<Pause>,
     pub(crate) client_pause: Option<Pause>,
     /// The holds, and the wake-ups of waiting requests.
     pub waits: Waits,
-    pub(crate) blocked: BlockedClients,
+    /// Clients in blocking commands.
+    pub blocked: BlockedClients,
     pub(crate) monitors: Monitors,
     /// Subscriptions.
     pub pubsub: PubSub,
-    pub(crate) tracking: TrackingState,
+    /// Client tracking.
+    pub tracking: TrackingState,
     pub(super) sync_rounds: SyncRounds,
     /// Predictive prefetch, if it is on.
     pub predictor: Option<keyspace::successors::Predictor>,
@@ -92,9 +115,10 @@ pub struct Cache {
     pub replication: Replication,
     /// This core's view of the cluster.
     pub cluster: LocalNode,
-    pub(crate) effects: Effects,
+    /// What commands have asked the server to do.
+    pub effects: Effects,
     /// Memory held by all transactions and watches, in bytes.
-    pub(crate) transaction_bytes: usize,
+    pub transaction_bytes: usize,
     /// The memory that is not data.
     pub accounts: Accounts,
 
@@ -136,6 +160,12 @@ impl Cache {
         self.shards.begin_group(id, names);
     }
 
+    /// True if keys may be on an SSD.
+    #[inline]
+    pub fn has_tiers(&self) -> bool {
+        self.fetches.is_on
+    }
+
     /// Takes the pending effects, in order.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         self.effects.take()
@@ -175,7 +205,7 @@ impl Cache {
     }
 
     /// When the server started, in Unix seconds.
-    pub(crate) fn started_unix_seconds(&self) -> u64 {
+    pub fn started_unix_seconds(&self) -> u64 {
         let uptime_ms = self.now.mono_us.saturating_sub(self.server_info.started_us) / 1000;
         self.now.unix_ms.saturating_sub(uptime_ms) / 1000
     }

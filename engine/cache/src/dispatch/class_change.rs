@@ -4,11 +4,11 @@
 //! its log. From then on, the leader lets no older node join.
 
 use cluster::{Change, Node, NodeId, Status};
+use interface::CommandError;
 use protocol::Reply;
 
 use crate::cluster::ClusterMember;
 use crate::dispatch::{Cache, Effect, Event, JobState};
-use crate::error::CommandError;
 use crate::session::ClientIndex;
 use crate::wait::{Wait, WaitReason};
 
@@ -22,7 +22,7 @@ const UNCONFIRMED: CommandError = CommandError::text(
 
 /// A change of one class.
 #[derive(Debug)]
-pub(crate) struct ClassChange {
+pub struct ClassChange {
     prefix: Vec<u8>,
     bound_ms: Option<u64>,
     until_us: u64,
@@ -31,6 +31,7 @@ pub(crate) struct ClassChange {
 }
 
 impl ClassChange {
+    /// A change of the class of `prefix` that begins at `now_us`.
     pub fn new(prefix: &[u8], bound_ms: Option<u64>, now_us: u64) -> ClassChange {
         ClassChange { prefix: prefix.into(), bound_ms, until_us: now_us + TIMEOUT_US, proposed_in: None }
     }

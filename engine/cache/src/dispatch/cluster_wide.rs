@@ -3,10 +3,10 @@
 //! Invariant: all primaries have run the command under the same view. Otherwise a slot could have moved from a primary
 //! that had not run it yet to one that had, so all of them run it again.
 
+use interface::{Call, CommandError};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, Effect, Event, JobState, RemoteReply, proxy};
-use crate::error::CommandError;
+use crate::dispatch::{Cache, Effect, Event, JobState, RemoteReply, proxy};
 use crate::session::ClientIndex;
 use crate::wait::{Wait, WaitReason};
 

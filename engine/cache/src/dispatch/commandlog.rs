@@ -2,12 +2,13 @@
 //!
 //! A request is measured on its client's core when it arrives. Time and reply are measured where the command runs.
 
+use interface::Call;
+use interface::spec::{Command, flag};
 use keyspace::CoreSet;
 use protocol::{Mark, Reply, Request};
 
-use crate::dispatch::{Cache, Call, Lookup, steps};
+use crate::dispatch::{Cache, Lookup, steps};
 use crate::session::ClientIndex;
-use crate::spec::{Command, flag};
 use crate::stats::{LOG_CORE, LogKind, LoggedRequest};
 
 impl Cache {

@@ -3,6 +3,7 @@
 //! The caller must not use a copy while the connection has another request for the key in flight, even a read: the
 //! earlier one could see a newer value.
 
+use interface::spec::Command;
 use item::Key;
 use keyspace::CoreId;
 use protocol::{Reply, Request};
@@ -10,7 +11,7 @@ use protocol::{Reply, Request};
 use crate::copies::{self, Grants};
 use crate::dispatch::{Cache, Caller, Lookup, Prepared};
 use crate::session::{ClientIndex, mode};
-use crate::spec::{Command, memcache};
+use crate::verbs;
 
 /// A core's copies may take this fraction of its part of `maxmemory`, and at most `BYTES_MAX`.
 const MEMORY_DIVISOR: u64 = 64;
@@ -54,7 +55,7 @@ impl Cache {
         if session.modes() & (mode::TRACKING | mode::NO_TOUCH) != 0 || self.observes_each_read(key) {
             return false;
         }
-        let database = if prepared.is_memcache() { memcache::DATABASE } else { session.database() };
+        let database = if prepared.is_memcache() { verbs::DATABASE } else { session.database() };
         let key = Key { keyspace: self.shards.keyspace(database), place: prepared.place, bytes: key };
         match self.copies.look_up(&key, self.now.unix_ms) {
             copies::Lookup::Miss(reads) => {
@@ -64,7 +65,7 @@ impl Cache {
             copies::Lookup::Hit(value, flags) if prepared.is_memcache() => {
                 reply.memcache_value(key.bytes, flags, None, value);
                 if !prepared.is_part {
-                    reply.raw(memcache::END);
+                    reply.raw(verbs::END);
                     self.timing.note_memcache();
                 }
                 self.memcache.counters.get_commands += 1;
@@ -73,11 +74,11 @@ impl Cache {
             copies::Lookup::Hit(value, _) => {
                 reply.bulk(value);
                 if !prepared.is_part {
-                    self.timing.note(Command::Get);
+                    self.timing.note(Command::GET);
                 }
             }
         }
-        self.statistics.counters.keyspace_hits += 1;
+        self.reads.hits += 1;
         self.statistics.counters.copy_hits += 1;
         // A key that is hot enough for a copy is a hit at any size.
         self.shards.sampler.count_read(&key);

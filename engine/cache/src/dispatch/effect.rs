@@ -131,7 +131,7 @@ pub enum Effect {
 
 /// The effects that the server has not taken yet.
 #[derive(Debug, Default)]
-pub(crate) struct Effects {
+pub struct Effects {
     /// Events for the server to log.
     pub incidents: Incidents,
     list: Vec<Effect>,

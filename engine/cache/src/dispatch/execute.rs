@@ -8,19 +8,20 @@
 //! a request from another core, or on a loan --> observe, if needed --> run_routed
 //! ```
 
+use interface::modes::{cache_mode, read_mode};
+use interface::spec::{Command, flag};
+use interface::{Call, CommandError};
 use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Request};
 
 use crate::accounts::LARGE_REPLY_BYTES;
 use crate::dispatch::admission::Denial;
 use crate::dispatch::{
-    Cache, Call, Context, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
-    invalid, monitor, owners, pause, role, room, round, routing, script, steps, timing, tracking, transaction,
+    Cache, Context, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys, invalid,
+    monitor, owners, pause, role, room, round, routing, script, steps, timing, tracking, transaction,
 };
-use crate::error::CommandError;
-use crate::modes::{cache_mode, read_mode};
 use crate::session::{Caching, ClientIndex, OwnedRequest, Session, mode};
-use crate::spec::{Command, flag, memcache};
+use crate::verbs;
 use crate::wait::{Wait, WaitReason};
 
 // `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
@@ -135,7 +136,7 @@ impl Cache {
 fn run_memcache(
     cache: &mut Cache,
     client: ClientIndex,
-    verb: memcache::Verb,
+    verb: verbs::Verb,
     prepared: &Prepared,
     request: Request<'_>,
     reply: &mut Reply<'_>,
@@ -152,7 +153,7 @@ fn run_memcache(
 fn run_memcache_here(
     cache: &mut Cache,
     client: ClientIndex,
-    verb: memcache::Verb,
+    verb: verbs::Verb,
     prepared: &Prepared,
     request: Request<'_>,
     reply: &mut Reply<'_>,
@@ -397,7 +398,7 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
             })
         }
         Lookup::Invalid(_) if cache.replication.is_in_batch(client) => {
-            queue(cache, client, Command::Ping, request, reply)
+            queue(cache, client, Command::PING, request, reply)
         }
         Lookup::Invalid(error) => {
             cache.clients.get_mut(client).abort_transaction();
@@ -422,7 +423,7 @@ fn run_observed(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mu
     let Context { client, prepared, request } = cx;
     let is_shown = cache.modes.any(cache_mode::MONITORED);
     // As in Redis, EXEC is shown after the commands that it runs.
-    let is_shown_last = is_shown && command == Command::Exec;
+    let is_shown_last = is_shown && command == Command::EXEC;
     if is_shown && !is_shown_last {
         monitor::show(cache, client, command, request);
     }
@@ -452,8 +453,8 @@ fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Out
         _ => observe(cache, cx, reader, reply, |cache, reply| run_on_lenders(cache, cx, reply)),
     };
     cache.fetches.is_done = false;
-    if cache.modes.any(cache_mode::MONITORED) && matches!(prepared.lookup, Lookup::Command(Command::Exec)) {
-        monitor::show(cache, client, Command::Exec, request);
+    if cache.modes.any(cache_mode::MONITORED) && matches!(prepared.lookup, Lookup::Command(Command::EXEC)) {
+        monitor::show(cache, client, Command::EXEC, request);
     }
     outcome
 }
@@ -564,7 +565,7 @@ fn execute_in_cluster(
     if let Lookup::Command(command) = prepared.lookup
         && command.shape().has_one_key
         && cache.cluster.is_open(prepared.place.slot)
-        && !matches!(command, Command::PinionImport | Command::PinionSsdStore)
+        && !command.has(flag::IMPORTS)
     {
         return run(cache, client, command, prepared, request, reply);
     }

@@ -12,6 +12,9 @@
 //!   earlier requests have been answered. The server enforces this.
 //! - A read that has waited runs even if the disk times out, and treats unfetched keys as missing.
 //! - Writes, WATCH, scripts and transactions never do. They are refused before they start, or wait.
+use interface::CommandError;
+use interface::spec::{Command, flag, keys};
+use interface::text::number;
 use item::Key;
 use keyspace::{CoreSet, DATABASE_COUNT, FinishedRead, ReadOutcome};
 use protocol::{Reply, Request};
@@ -20,12 +23,10 @@ use crate::dispatch::origin::gate;
 use crate::dispatch::{
     Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prepared, Queue, owners, predict, ssd, transaction,
 };
-use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest};
-use crate::spec::{Command, flag, keys, memcache};
 use crate::ssd::FetchMode;
 use crate::stats::Incident;
-use crate::text::number;
+use crate::verbs;
 use crate::wait::{Wait, WaitReason};
 
 /// How often a job or script checks whether its keys have been fetched, in microseconds: about the time of one read.
@@ -62,6 +63,7 @@ impl Cache {
         ssd::apply_settings(self);
         (self.fetches.is_on, self.fetches.timeout_us) = (true, timeout_us);
         self.fetches.sources |= 1;
+        self.has_outside_keys = true;
     }
 
     /// The clock of every timeout on the SSD, in microseconds. It stops while the core is kept from its ring, as by a
@@ -79,7 +81,7 @@ impl Cache {
 
     /// The next read that a request is waiting for, and its shard.
     pub fn next_urgent_disk_op(&mut self) -> Option<(usize, l2::DiskOp)> {
-        let fetches = &self.dataset.fetches;
+        let fetches = &self.fetches;
         self.dataset.shards.next_urgent_read(|key| fetches.is_awaited(key))
     }
 
@@ -91,7 +93,7 @@ impl Cache {
 
     /// Completes a read; `bytes` is `None` if it failed. Returns the key if requests are queued on it.
     pub fn disk_read_done(&mut self, shard: usize, read: l2::ReadId, bytes: Option<&mut [u8]>) -> Option<FinishedRead> {
-        let fetches = &self.dataset.fetches;
+        let fetches = &self.fetches;
         // A read may yield just a temporary copy if only queued single-key requests wait for it. A waiting job needs
         // its keys stored in memory.
         let may_be_cold = |key| fetches.is_awaited(key) && !fetches.has_jobs;
@@ -206,17 +208,17 @@ fn fetch_from_disk(cache: &mut Cache, cx: Context<'_>, command: Command, reply: 
 }
 
 /// Like `fetch_from_disk`, for memcached requests.
-fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Verb) -> Option<Outcome> {
+fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: verbs::Verb) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
-    let Some(keys) = memcache::keys_of(verb, request) else {
-        let bytes = request.get(memcache::key_at(verb))?.bytes();
-        let key = Key { keyspace: cache.shards.keyspace(memcache::DATABASE), place: prepared.place, bytes };
+    let Some(keys) = verbs::keys_of(verb, request) else {
+        let bytes = request.get(verbs::key_at(verb))?.bytes();
+        let key = Key { keyspace: cache.shards.keyspace(verbs::DATABASE), place: prepared.place, bytes };
         return fetch_one(cache, cx, &key, verb.writes());
     };
-    if !fetch_all(cache, cx, FetchMode::Request) || !memcache::is_well_formed(verb, request) {
+    if !fetch_all(cache, cx, FetchMode::Request) || !verbs::is_well_formed(verb, request) {
         return None;
     }
-    if keys.len() > FAN_OUT_KEYS_MAX || !memcache::are_keys_valid(&request.args()[keys.clone()]) {
+    if keys.len() > FAN_OUT_KEYS_MAX || !verbs::are_keys_valid(&request.args()[keys.clone()]) {
         return Some(owners::borrow(cache, CoreSet::default(), prepared, request));
     }
     Some(owners::fan_out_memcache(cache, client, keys.start))
@@ -237,26 +239,20 @@ fn fetch_one(cache: &mut Cache, cx: Context<'_>, key: &Key<'_>, may_change: bool
 fn fetch_all(cache: &mut Cache, cx: Context<'_>, mode: FetchMode) -> bool {
     let Context { client, prepared, request } = cx;
     match prepared.lookup {
-        Lookup::Command(Command::Exec) => fetch_transaction(cache, client, mode),
+        Lookup::Command(Command::EXEC) => fetch_transaction(cache, client, mode),
         Lookup::Command(command) => {
             let database = cache.clients.get(client).database();
-            cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, mode, database, command, request)
+            cache.fetches.fetch_keys(&mut cache.dataset.shards, mode, database, command, request)
         }
         Lookup::Memcache(verb) => {
-            let keyspace = cache.shards.keyspace(memcache::DATABASE);
-            let single = memcache::key_at(verb)..memcache::key_at(verb) + 1;
-            let keys = memcache::keys_of(verb, request).unwrap_or(single);
+            let keyspace = cache.shards.keyspace(verbs::DATABASE);
+            let single = verbs::key_at(verb)..verbs::key_at(verb) + 1;
+            let keys = verbs::keys_of(verb, request).unwrap_or(single);
             let mut is_pending = false;
             for at in keys.filter(|_| prepared.has_key) {
                 let key = request.get(at);
                 is_pending |= key.is_some_and(|key| {
-                    cache.dataset.fetches.fetch_key(
-                        &mut cache.dataset.shards,
-                        mode,
-                        keyspace,
-                        key.bytes(),
-                        verb.writes(),
-                    )
+                    cache.fetches.fetch_key(&mut cache.dataset.shards, mode, keyspace, key.bytes(), verb.writes())
                 });
             }
             is_pending
@@ -272,23 +268,23 @@ fn fetch_transaction(cache: &mut Cache, client: ClientIndex, mode: FetchMode) ->
     let mut is_swapped = [false; DATABASE_COUNT];
     let mut is_pending = false;
     for (keyspace, key) in cache.clients.get(client).watched_keys() {
-        is_pending |= cache.dataset.fetches.fetch_key(&mut cache.dataset.shards, mode, keyspace, &key, false);
+        is_pending |= cache.fetches.fetch_key(&mut cache.dataset.shards, mode, keyspace, &key, false);
     }
     let Some(transaction) = cache.clients.get_mut(client).transaction() else { return is_pending };
     let queued: Vec<OwnedRequest> = std::mem::take(&mut transaction.queued);
     for request in &queued {
         is_pending |= request.with(|request| match cache.prepare(client, request).lookup {
-            Lookup::Command(Command::Select) => {
+            Lookup::Command(Command::SELECT) => {
                 database = parse_database(request.arg(1)).unwrap_or(database);
                 false
             }
-            Lookup::Command(Command::Swapdb) => {
+            Lookup::Command(Command::SWAPDB) => {
                 [1, 2].iter().filter_map(|at| parse_database(request.arg(*at))).for_each(|it| is_swapped[it] = true);
                 false
             }
             Lookup::Command(command) => {
                 (0..DATABASE_COUNT).filter(|it| *it == database || is_swapped[*it]).fold(false, |is_pending, it| {
-                    cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, mode, it, command, request) | is_pending
+                    cache.fetches.fetch_keys(&mut cache.dataset.shards, mode, it, command, request) | is_pending
                 })
             }
             Lookup::Memcache(_) | Lookup::Invalid(_) => false,
@@ -311,7 +307,7 @@ pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
         && let Lookup::Command(command) = cache.prepare(client, request).lookup
     {
         let database = cache.clients.get(client).database();
-        cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, FetchMode::GiveUp, database, command, request);
+        cache.fetches.fetch_keys(&mut cache.dataset.shards, FetchMode::GiveUp, database, command, request);
     }
 }
 
@@ -324,7 +320,7 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
     }
     if now_us.saturating_sub(since_us) > timeout_us(cache, false) {
         let needs_keys = match cx.prepared.lookup {
-            Lookup::Command(command) => command == Command::Watch || command.spec().flags & flag::WRITE != 0,
+            Lookup::Command(command) => command == Command::WATCH || command.spec().flags & flag::WRITE != 0,
             Lookup::Memcache(verb) => verb.writes(),
             Lookup::Invalid(_) => false,
         };
@@ -371,7 +367,7 @@ pub(super) fn hit_count(cache: &mut Cache, cores: CoreSet) -> u64 {
 /// Rejects a request for which `poll` has timed out.
 #[cold]
 pub(super) fn refuse(cache: &mut Cache, Context { client, prepared, request }: Context<'_>, reply: &mut Reply<'_>) {
-    let is_exec = prepared.is(Command::Exec);
+    let is_exec = prepared.is(Command::EXEC);
     let error = if is_exec { transaction::reject_exec(cache, client, TIMED_OUT.as_str()) } else { TIMED_OUT };
     gate::reply_error(cache, prepared, request, &error, reply);
 }
@@ -384,7 +380,7 @@ pub(super) fn poll_nested(
     since_us: &mut Option<u64>,
 ) -> Fetch {
     let Lookup::Command(command) = cache.prepare(ClientIndex::PROXY, request).lookup else { return Fetch::Ready };
-    if !cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, FetchMode::Nested, database, command, request) {
+    if !cache.fetches.fetch_keys(&mut cache.dataset.shards, FetchMode::Nested, database, command, request) {
         *since_us = None;
         return Fetch::Ready;
     }
@@ -432,7 +428,7 @@ pub(super) fn queue_of(cache: &Cache, caller: &Caller, prepared: &Prepared, requ
 fn current_key<'a>(cache: &Cache, caller: &Caller, prepared: &Prepared, request: Request<'a>) -> Option<Key<'a>> {
     let (keyspace, at) = match prepared.lookup {
         Lookup::Command(command) => (cache.shards.keyspace(caller.database()), command.shape().first_key.into()),
-        Lookup::Memcache(verb) => (cache.shards.keyspace(memcache::DATABASE), memcache::key_at(verb)),
+        Lookup::Memcache(verb) => (cache.shards.keyspace(verbs::DATABASE), verbs::key_at(verb)),
         Lookup::Invalid(_) => return None,
     };
     Some(Key { keyspace, place: prepared.place, bytes: request.get(at)?.bytes() })
@@ -450,24 +446,21 @@ fn may_change(prepared: &Prepared, request: Request<'_>) -> bool {
 /// True for a script or transaction.
 pub(super) fn is_atomic(prepared: &Prepared) -> bool {
     let Lookup::Command(command) = prepared.lookup else { return false };
-    command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0
+    command == Command::EXEC || command.spec().flags & flag::RUNS_SCRIPT != 0
 }
 
 /// True if a request replaces its key's value without looking at it.
 fn overwrites(prepared: &Prepared, request: Request<'_>) -> bool {
     match prepared.lookup {
         Lookup::Command(command) => (command.spec().overwrites)(request.args()),
-        Lookup::Memcache(verb) => verb == memcache::Verb::Set,
+        Lookup::Memcache(verb) => verb == verbs::Verb::Set,
         Lookup::Invalid(_) => false,
     }
 }
 
 /// True if a request removes its keys whatever their values are.
 fn only_removes(prepared: &Prepared) -> bool {
-    matches!(
-        prepared.lookup,
-        Lookup::Command(Command::Del | Command::Unlink) | Lookup::Memcache(memcache::Verb::Delete)
-    )
+    prepared.has(flag::DELETES) || matches!(prepared.lookup, Lookup::Memcache(verbs::Verb::Delete))
 }
 
 /// True if the head of a large value is enough for a request. The refresh of an origin's key needs all of it.
@@ -480,7 +473,7 @@ fn describes(cache: &Cache, prepared: &Prepared) -> bool {
 fn is_plain_read(prepared: &Prepared) -> bool {
     match prepared.lookup {
         Lookup::Command(command) => command.spec().flags & flag::COPY_READABLE != 0,
-        Lookup::Memcache(verb) => verb == memcache::Verb::Get,
+        Lookup::Memcache(verb) => verb == verbs::Verb::Get,
         Lookup::Invalid(_) => false,
     }
 }
@@ -488,9 +481,8 @@ fn is_plain_read(prepared: &Prepared) -> bool {
 #[cfg(test)]
 mod tests {
     use item::{Key, Keyspace};
-
-    use crate::rig::Rig;
     use keyspace::Change;
+    use rig::Rig;
 
     /// A write never starts from a key that could not be read. Only a removal takes effect all the same.
     #[test]

@@ -1,14 +1,14 @@
 //! Turns the return value of a command function into an `Outcome`.
 
+use interface::{Call, CommandError, Verdict};
 use protocol::{Mark, Reply};
 
-use crate::dispatch::room::{self, Verdict};
-use crate::dispatch::{Cache, Call, Outcome, steps};
-use crate::error::CommandError;
+use crate::dispatch::room;
+use crate::dispatch::{Cache, Outcome, steps};
 use crate::stats::Incident;
 
 /// The return types of command functions: `()`, an `Outcome`, or a `Result` of either.
-pub(crate) trait FinishReply {
+pub trait FinishReply {
     /// Completes the reply that begins at `start`. An error replaces whatever was written.
     fn finish_reply(self, cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>, start: Mark) -> Outcome;
 }

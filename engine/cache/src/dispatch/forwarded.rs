@@ -1,5 +1,8 @@
 //! Runs the requests that other cores have routed here, in the proxy session. They then take the path of local ones.
 
+use interface::CommandError;
+use interface::modes::cache_mode;
+use interface::spec::flag;
 use protocol::memcache::binary::Header;
 use protocol::{Reply, Request};
 
@@ -7,10 +10,7 @@ use crate::dispatch::execute::Reader;
 use crate::dispatch::{
     Cache, Caller, Context, Lookup, Outcome, Prepared, Queue, admission, apply, execute, fetch, script,
 };
-use crate::error::CommandError;
-use crate::modes::cache_mode;
 use crate::session::ClientIndex;
-use crate::spec::flag;
 
 impl Cache {
     /// Runs a request that another core has prepared and routed here. Returns `Done` or `Queued`.

@@ -15,13 +15,14 @@
 //!
 //! Invariant: a request that adds nothing to an account never waits for it.
 
+use interface::spec::{Command, flag};
 use keyspace::{CoreSet, Source};
 use protocol::{Arg, Request};
 
 use crate::dispatch::{Cache, Context, Lookup, room, round, steps};
 use crate::pubsub::{Lagging, TopicName};
 use crate::session::{ClientIndex, SubscriptionKind, mode};
-use crate::spec::{Command, flag, memcache};
+use crate::verbs;
 use crate::wait::{Wait, WaitReason, WaitReasons};
 
 /// The holds that `wait_of` applies.
@@ -106,7 +107,7 @@ fn adds_to(cache: &Cache, cx: Context<'_>, reason: WaitReason) -> bool {
         }
         let publishes = flags & flag::PUBSUB != 0 && flags & flag::MAY_REPLICATE != 0;
         let writes = !publishes && flags & (flag::WRITE | flag::MAY_REPLICATE) != 0;
-        let is_sharded = matches!(lookup, Lookup::Command(Command::Spublish));
+        let is_sharded = matches!(lookup, Lookup::Command(Command::SPUBLISH));
         let kind = if is_sharded { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
         let channel = || TopicName::new(&cache.shards, request.arg(1));
         match reason {
@@ -124,7 +125,7 @@ fn adds_to(cache: &Cache, cx: Context<'_>, reason: WaitReason) -> bool {
 /// True if `is_it` holds for a request, or for one of the commands of an EXEC. One that MULTI only queues does nothing.
 fn any_request(cache: &Cache, cx: Context<'_>, mut is_it: impl FnMut(Lookup, Request<'_>) -> bool) -> bool {
     let session = cache.clients.get(cx.client);
-    if !cx.prepared.is(Command::Exec) {
+    if !cx.prepared.is(Command::EXEC) {
         return (session.modes() & mode::TRANSACTION == 0 || cx.client == ClientIndex::PROXY)
             && is_it(cx.prepared.lookup, cx.request);
     }
@@ -139,7 +140,7 @@ fn removable_keys<'a>(cache: &Cache, lookup: Lookup, request: Request<'a>) -> im
             let may_remove = room::needs_memory(command) || spec.keys.access.contains(&"delete");
             ((spec.flags & flag::WRITE != 0 && may_remove).then_some(command), None)
         }
-        Lookup::Memcache(verb) if verb.writes() => (None, request.get(memcache::key_at(verb)).map(Arg::bytes)),
+        Lookup::Memcache(verb) if verb.writes() => (None, request.get(verbs::key_at(verb)).map(Arg::bytes)),
         Lookup::Memcache(_) | Lookup::Invalid(_) => (None, None),
     };
     let keys = command.into_iter().flat_map(move |command| steps::keys_of(command, request));

@@ -13,12 +13,13 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
+use interface::CommandError;
+use interface::spec::Command;
 use keyspace::{CoreId, CoreSet, Shards};
 use protocol::Reply;
 
 use crate::dispatch::{Cache, Job, Outcome};
-use crate::error::CommandError;
-use crate::spec::{Command, StatsNeeded};
+use crate::session::StatsNeeded;
 
 /// The result of a `CoreTask` on one core.
 pub type TaskResult = Box<dyn Any + Send>;
@@ -71,7 +72,7 @@ impl fmt::Debug for CoreTask {
 type Finish = Box<dyn FnOnce(&mut Gather, &mut Cache, &mut Reply<'_>) -> Result<Outcome, CommandError>>;
 
 /// A command that waits for results from other cores.
-pub(crate) struct Gather {
+pub struct Gather {
     /// The command to count as failed if `finish` returns an error; `None` if `finish` cannot fail.
     command: Option<Command>,
     cores: CoreSet,
@@ -177,7 +178,7 @@ impl Gather {
 
 impl Cache {
     /// Runs `each` on every core, then `finish` with the results.
-    pub(crate) fn gather<T: Send + 'static>(
+    pub fn gather<T: Send + 'static>(
         &mut self,
         command: impl Into<Option<Command>>,
         reply: &mut Reply<'_>,
@@ -189,7 +190,7 @@ impl Cache {
     }
 
     /// Runs `each` on `cores`, then `finish` with the results.
-    pub(crate) fn gather_from<T: Send + 'static>(
+    pub fn gather_from<T: Send + 'static>(
         &mut self,
         command: impl Into<Option<Command>>,
         cores: CoreSet,
@@ -206,7 +207,7 @@ impl Cache {
 
     /// Like `gather`, but always as a job, even on a single core. `finish` therefore runs after all earlier push
     /// messages have been added to the client's output.
-    pub(crate) fn gather_job<T: Send + 'static>(
+    pub fn gather_job<T: Send + 'static>(
         &mut self,
         command: Command,
         each: impl Fn(&mut Cache) -> T + Send + Sync + 'static,
@@ -216,7 +217,7 @@ impl Cache {
     }
 
     /// Runs `each` on every core, then replies `OK`.
-    pub(crate) fn gather_ok(
+    pub fn gather_ok(
         &mut self,
         command: Command,
         reply: &mut Reply<'_>,
@@ -229,13 +230,13 @@ impl Cache {
     }
 
     /// Runs `each` on this core now, and on the others without waiting for them.
-    pub(crate) fn run_on_all_cores(&mut self, each: impl Fn(&mut Cache) + Send + Sync + 'static) {
+    pub fn run_on_all_cores(&mut self, each: impl Fn(&mut Cache) + Send + Sync + 'static) {
         each(self);
         self.run_on_other_cores(each);
     }
 
     /// Runs `each` on the shards of every core, then `finish` with the results.
-    pub(crate) fn gather_data<T: Send + 'static>(
+    pub fn gather_data<T: Send + 'static>(
         &mut self,
         command: impl Into<Option<Command>>,
         reply: &mut Reply<'_>,
@@ -247,7 +248,7 @@ impl Cache {
     }
 
     /// Runs `each` on the shards of `cores`, synchronously if they are all here, then `finish` with the results.
-    pub(crate) fn gather_data_from<T: Send + 'static>(
+    pub fn gather_data_from<T: Send + 'static>(
         &mut self,
         command: impl Into<Option<Command>>,
         cores: CoreSet,

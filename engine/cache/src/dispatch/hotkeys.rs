@@ -1,18 +1,20 @@
 //! Feeds hot-key detection and HOTKEYS START with the keys and the cost of requests.
 
+use interface::Call;
+use interface::modes::cache_mode;
+use interface::spec::{Command, Keys};
+use interface::text::number;
 use item::{Key, KeyPlace, Keyspace};
 use keyspace::BorrowedUse;
 use protocol::memcache::split_value;
 use protocol::{Arg, Mark, Reply, Request};
 
-use crate::dispatch::{Cache, Call, Lookup, Outcome, Prepared};
-use crate::modes::cache_mode;
-use crate::spec::{Command, Keys, memcache};
+use crate::dispatch::{Cache, Lookup, Outcome, Prepared};
 use crate::stats::hot::{Crossing, KEYS_PER_REQUEST_MAX, Tracking, top};
 use crate::stats::{
     COUNT_MAX, Cost, HotAlert, HotKey, HotReport, ResourceUsage, Slots, TrackingOptions, TrackingReport,
 };
-use crate::text::number;
+use crate::verbs;
 
 /// The clock and reply position at the start of a command, while HOTKEYS START is active.
 pub(crate) struct Measurement {
@@ -63,20 +65,20 @@ pub(super) fn sample(cache: &mut Cache, call: &Call<'_>) {
 fn sample_now(cache: &mut Cache, call: &Call<'_>) {
     let (keys, step) = resp_keys(call.command, call.request);
     // Looking for hot keys must not make keys hot.
-    count_keys(cache, call.keyspace, keys.iter().step_by(step).filter(|_| call.command != Command::ObjectFreq));
+    count_keys(cache, call.keyspace, keys.iter().step_by(step).filter(|_| call.command != Command::OBJECT_FREQ));
 }
 
 /// Counts the keys of a memcached request if it is sampled.
 #[inline]
-pub(crate) fn sample_memcache(cache: &mut Cache, verb: memcache::Verb, keyspace: Keyspace, words: &[Arg<'_>]) {
+pub(crate) fn sample_memcache(cache: &mut Cache, verb: verbs::Verb, keyspace: Keyspace, words: &[Arg<'_>]) {
     if cache.hot.detection.is_due() {
         sample_memcache_now(cache, verb, keyspace, words);
     }
 }
 
 #[cold]
-fn sample_memcache_now(cache: &mut Cache, verb: memcache::Verb, keyspace: Keyspace, words: &[Arg<'_>]) {
-    count_keys(cache, keyspace, memcache::named_keys(verb, words).iter());
+fn sample_memcache_now(cache: &mut Cache, verb: verbs::Verb, keyspace: Keyspace, words: &[Arg<'_>]) {
+    count_keys(cache, keyspace, verbs::named_keys(verb, words).iter());
 }
 
 fn count_keys<'k>(cache: &mut Cache, keyspace: Keyspace, keys: impl Iterator<Item = &'k Arg<'k>>) {
@@ -147,7 +149,7 @@ fn count_command(
         Outcome::Job(job) => job.held_request().is_some(),
         Outcome::Done | Outcome::Close | Outcome::FanOut(_) => false,
     };
-    if runs_elsewhere || matches!(prepared.lookup, Lookup::Command(Command::Exec)) {
+    if runs_elsewhere || matches!(prepared.lookup, Lookup::Command(Command::EXEC)) {
         return;
     }
     let args = request.args();
@@ -192,7 +194,7 @@ fn record<'k>(
 }
 
 /// The sequence number for the next START, STOP or RESET, on the coordinating core.
-pub(crate) fn next_number(cache: &Cache) -> u64 {
+pub fn next_number(cache: &Cache) -> u64 {
     cache.hot.tracking_number + 1
 }
 
@@ -205,7 +207,7 @@ fn accept_number(cache: &mut Cache, number: u64) -> bool {
 }
 
 /// Applies the HOTKEYS START with this sequence number.
-pub(crate) fn start(cache: &mut Cache, number: u64, options: TrackingOptions) {
+pub fn start(cache: &mut Cache, number: u64, options: TrackingOptions) {
     if !accept_number(cache, number) {
         return;
     }
@@ -215,7 +217,7 @@ pub(crate) fn start(cache: &mut Cache, number: u64, options: TrackingOptions) {
 }
 
 /// Applies the HOTKEYS STOP with this sequence number, keeping the results. False if tracking was not active.
-pub(crate) fn stop(cache: &mut Cache, number: u64) -> bool {
+pub fn stop(cache: &mut Cache, number: u64) -> bool {
     if !accept_number(cache, number) {
         return false;
     }
@@ -229,7 +231,7 @@ pub(crate) fn stop(cache: &mut Cache, number: u64) -> bool {
 }
 
 /// Applies the HOTKEYS RESET with this sequence number.
-pub(crate) fn reset(cache: &mut Cache, number: u64) {
+pub fn reset(cache: &mut Cache, number: u64) {
     if accept_number(cache, number) {
         cache.hot.tracking = None;
         cache.modes.set(cache_mode::HOTKEYS, false);
@@ -237,18 +239,18 @@ pub(crate) fn reset(cache: &mut Cache, number: u64) {
 }
 
 /// True while HOTKEYS START is active.
-pub(crate) fn is_active(cache: &Cache) -> bool {
+pub fn is_active(cache: &Cache) -> bool {
     cache.modes.any(cache_mode::HOTKEYS)
 }
 
 /// Like `is_active`, but first stops tracking if its duration has passed.
-pub(crate) fn is_active_now(cache: &mut Cache) -> bool {
+pub fn is_active_now(cache: &mut Cache) -> bool {
     stop_if_overdue(cache);
     is_active(cache)
 }
 
 /// Stops tracking if its duration has passed.
-pub(crate) fn stop_if_overdue(cache: &mut Cache) {
+pub fn stop_if_overdue(cache: &mut Cache) {
     let now_us = cache.now.mono_us;
     let counters = counters(cache);
     if let Some(tracking) = cache.hot.tracking.as_mut().filter(|tracking| tracking.is_overdue(now_us)) {
@@ -300,7 +302,7 @@ fn tracking_report(cache: &Cache, tracking: &Tracking) -> TrackingReport {
 fn key_args<'a>(lookup: Lookup, request: Request<'a>) -> (&'a [Arg<'a>], usize) {
     match lookup {
         Lookup::Command(command) => resp_keys(command, request),
-        Lookup::Memcache(verb) => (memcache::named_keys(verb, request.args()), 1),
+        Lookup::Memcache(verb) => (verbs::named_keys(verb, request.args()), 1),
         Lookup::Invalid(_) => (&[], 1),
     }
 }
@@ -370,8 +372,9 @@ fn header_bytes(number: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use rig::words;
+
     use super::*;
-    use crate::rig::words;
 
     fn keys(line: &str) -> Vec<String> {
         let words = words(line);

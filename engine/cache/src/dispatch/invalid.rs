@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
+use interface::config::HIDDEN_MARK;
+use interface::spec::Command;
+use interface::{CommandError, KEY_TOO_LONG};
 use protocol::{Reply, Request};
 
-use crate::config::HIDDEN_MARK;
-use crate::dispatch::{Cache, KEY_TOO_LONG, Outcome, transaction};
-use crate::error::CommandError;
+use crate::dispatch::{Cache, Outcome, transaction};
 use crate::session::ClientIndex;
-use crate::spec::Command;
 
 /// Why a request is invalid.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub(super) fn reject(
         LookupError::Arity(command) => {
             cache.statistics.rejected[command.index()] += 1;
             match command {
-                Command::Exec => {
+                Command::EXEC => {
                     transaction::reject_exec(cache, client, "wrong number of arguments for 'exec' command")
                 }
                 _ => CommandError::arity(command),

@@ -3,22 +3,25 @@
 use std::io;
 use std::sync::Arc;
 
+use interface::Dataset;
+use interface::config::CacheSettings;
+use interface::modes::cache_mode;
+use interface::time::Now;
 use keyspace::{Busy, CoreId, Routing, Shards};
 use l1::{MemoryBudget, MemoryOptions};
 
 use crate::accounts::Accounts;
 use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
-use crate::config::{CacheSettings, Config};
+use crate::config::Config;
 use crate::copies::HotCopies;
 use crate::dispatch::script::slow;
 use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::tracking_sync::SyncRounds;
 use crate::dispatch::{
-    BlockedClients, Cache, Dataset, Effects, access, admission, blocking, exec, hotkeys, monitor, notifications, pause,
-    role, slots, steps, transaction, views,
+    BlockedClients, Cache, Effects, access, admission, blocking, exec, handlers, hotkeys, monitor, notifications,
+    pause, role, slots, steps, transaction, views,
 };
-use crate::modes::cache_mode;
 use crate::origins::Flights;
 use crate::persistence::SaveState;
 use crate::pubsub::{Monitors, PubSub, TrackingState};
@@ -26,7 +29,6 @@ use crate::replication::{PrimaryRole, ReplicaRole, Replication};
 use crate::scripting::{ScriptCache, Scripts};
 use crate::session::{ClientIndex, ClientOrigin, Clients};
 use crate::stats::{HotKeys, LatencyMonitor, PublishedStatus, Rates, ServerInfo, Stopwatch, Timing};
-use crate::time::Now;
 use crate::wait::{WaitReason, Waits};
 
 /// The arguments of [`Cache::new`].
@@ -78,6 +80,12 @@ impl Cache {
         let acl = CoreAcl::new(options.config.acl(), options.core);
         let shards = options.shards(&settings)?;
         let mut cache = Cache {
+            handlers: handlers::all(),
+            fetches: Default::default(),
+            statistics: Default::default(),
+            memcache: Default::default(),
+            long_commands: Default::default(),
+            progress: Default::default(),
             core: options.core,
             clients: Clients::new(options.core, options.core_count, Arc::clone(&acl.node)),
             acl,
@@ -156,7 +164,7 @@ impl Cache {
             steps::refresh_holds(self);
         }
         if self.monitors.is_muted() {
-            self.monitors.unmute(&mut self.dataset.modes, self.dataset.now, &self.dataset.statistics, &self.timing);
+            self.monitors.unmute(&mut self.dataset.modes, self.dataset.now, &self.statistics, &self.timing);
         }
     }
 
@@ -180,7 +188,7 @@ impl Cache {
     }
 
     /// Stops pub/sub messages and invalidations to a client that is about to be disconnected.
-    pub(crate) fn stop_pushes(&mut self, client: ClientIndex) {
+    pub fn stop_pushes(&mut self, client: ClientIndex) {
         self.pubsub.unsubscribe_all(&mut self.clients, client);
         self.disable_tracking(client);
         self.clients.forget_id(client);

@@ -1,5 +1,6 @@
 //! Background work of a core: active expiry, eviction, memory accounting, sampling, and applying settings.
 
+use interface::modes::cache_mode;
 use keyspace::Busy;
 use l1::Usage;
 
@@ -7,7 +8,6 @@ use crate::dispatch::{
     Cache, access, admission, blocking, hotkeys, notifications, origin, pubsub, role, slots, ssd, tracking,
     tracking_sync,
 };
-use crate::modes::cache_mode;
 use crate::stats::{Event, Incident, LogKind};
 
 impl Cache {

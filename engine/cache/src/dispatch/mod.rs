@@ -8,23 +8,20 @@
 //! several of them, or several cores, are functions here. The commands are built on top of this module.
 //!
 //! The functions form layers. `lifecycle`, `maintenance`, `job::run` and `forwarded` call `execute`, which is recursive
-//! only with `routing`, `script` and `exec`. Below those are `admission`, `blocking` and `fetch`, then `owners`,
-//! `slots` and `steps`, and last `dataset`.
+//! only with `routing`, `script` and `exec`. Below those are `admission`, `blocking` and `fetch`, and last
+//! `owners`, `slots` and `steps`.
 
-pub(crate) mod access;
+pub mod access;
 mod accounts;
 mod admission;
 mod apply;
 mod attachment;
-pub(crate) mod blocking;
+pub mod blocking;
 mod cache;
-mod call;
 mod class_change;
 mod cluster_wide;
-mod collections;
 mod commandlog;
 mod copies;
-mod dataset;
 mod effect;
 pub(crate) mod exec;
 mod execute;
@@ -34,14 +31,15 @@ mod flush_save;
 mod forwarded;
 mod full_accounts;
 mod gather;
-pub(crate) mod hotkeys;
+mod handlers;
+pub mod hotkeys;
 mod inspect;
 mod invalid;
 mod job;
 mod lifecycle;
 pub(crate) mod load;
 mod maintenance;
-pub(crate) mod monitor;
+pub mod monitor;
 mod notifications;
 mod ordering;
 mod origin;
@@ -51,7 +49,7 @@ mod pause;
 mod pending_exec;
 mod predict;
 mod prepared;
-pub(crate) mod proxy;
+pub mod proxy;
 pub(crate) mod pubsub;
 mod repeats;
 mod report;
@@ -65,34 +63,29 @@ mod slots;
 mod ssd;
 mod stand_in;
 pub(crate) mod steps;
-mod strings;
 mod timing;
-pub(crate) mod tracking;
+pub mod tracking;
 mod tracking_sync;
-pub(crate) mod transaction;
-pub(crate) mod views;
+pub mod transaction;
+pub mod views;
 
 pub use self::attachment::Attachment;
 pub(crate) use self::blocking::{BlockCondition, BlockedClients, BlockedCommand};
 pub use self::cache::Cache;
-pub(crate) use self::call::{Call, KEY_TOO_LONG};
-pub(crate) use self::class_change::ClassChange;
+pub use self::class_change::ClassChange;
 pub(crate) use self::cluster_wide::ClusterWide;
-pub(crate) use self::collections::{reply_value, with_names};
-pub use self::dataset::Dataset;
 pub use self::effect::Effect;
 pub(crate) use self::effect::Effects;
 pub(crate) use self::fetch::FETCH_POLL_US;
-pub(crate) use self::finish::FinishReply;
-
-pub(crate) use self::gather::Gather;
+pub use self::finish::FinishReply;
+pub use self::gather::Gather;
 pub use self::gather::{CoreTask, TaskResult};
+pub use self::handlers::{CoreCommand, Receiver, register, with_owner_flag};
 pub(crate) use self::invalid::LookupError;
-pub(crate) use self::job::{AckWait, CursorForm, Event, FILE_POLL_US, Listing, SLICE_KEYS, SaveWait, WaitTarget};
+pub use self::job::{AckWait, CursorForm, Event, FILE_POLL_US, Listing, SLICE_KEYS, SaveWait, WaitTarget};
 pub use self::job::{Job, JobState, Reroute};
 pub use self::lifecycle::{CacheOptions, shard_count};
 pub use self::load::{LoadOutcome, LoadedItem, PartialValue};
-
 pub(crate) use self::origin::prefetch::Prefetch;
 pub use self::owners::{Caller, FanOut, ReplyMerge};
 pub(crate) use self::owners::{FAN_OUT_KEYS_MAX, LONG_REQUEST_MIN};
@@ -103,10 +96,7 @@ pub use self::prepared::{Outcome, Prepared, Queue};
 pub use self::proxy::RemoteReply;
 pub use self::round::{MESSAGE_SLOT, Round, RoundBuilder, RoundEntry};
 pub use self::script::slow::ScriptState;
-
 pub use self::steps::LongReply;
-pub(crate) use self::steps::{Cost, Lookups, Output, Steps, Strings, Wanted, reply_in_steps};
-pub(crate) use self::strings::{Found, Text, source_of};
-pub(crate) use self::tracking_sync::SyncJob;
+pub(crate) use self::steps::{Lookups, Wanted};
+pub use self::tracking_sync::SyncJob;
 pub use self::transaction::ClientResources;
-pub(crate) use crate::error::CommandError;

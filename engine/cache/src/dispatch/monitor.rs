@@ -1,10 +1,10 @@
 //! Starts and stops MONITOR, and sends its output to all cores with monitors.
 
+use interface::spec::{Command, flag};
 use protocol::Request;
 
 use crate::dispatch::Cache;
 use crate::session::ClientIndex;
-use crate::spec::{Command, flag};
 
 /// Limit on pending output for all monitors together; beyond it commands are skipped and counted. It is needed because
 /// EXEC runs all its commands before the server can send any output.
@@ -24,7 +24,7 @@ impl Cache {
 }
 
 /// Makes the client a monitor.
-pub(crate) fn start(cache: &mut Cache, client: ClientIndex) {
+pub fn start(cache: &mut Cache, client: ClientIndex) {
     let session = cache.clients.get_mut(client);
     if session.is_monitor {
         return;
@@ -41,7 +41,7 @@ pub(crate) fn start(cache: &mut Cache, client: ClientIndex) {
 }
 
 /// Ends the client's MONITOR, if any.
-pub(crate) fn stop(cache: &mut Cache, client: ClientIndex) {
+pub fn stop(cache: &mut Cache, client: ClientIndex) {
     if !std::mem::take(&mut cache.clients.get_mut(client).is_monitor) {
         return;
     }
@@ -62,12 +62,7 @@ pub(super) fn show(cache: &mut Cache, client: ClientIndex, command: Command, req
     // Script commands have `SKIP_MONITOR`, but are shown anyway, before the commands that they call.
     let is_hidden = spec.flags & (flag::SKIP_MONITOR | flag::ADMIN) != 0 && spec.flags & flag::RUNS_SCRIPT == 0;
     if is_hidden
-        || !cache.monitors.take_token(
-            &mut cache.dataset.modes,
-            cache.dataset.now,
-            &cache.dataset.statistics,
-            &cache.timing,
-        )
+        || !cache.monitors.take_token(&mut cache.dataset.modes, cache.dataset.now, &cache.statistics, &cache.timing)
     {
         return;
     }

@@ -8,10 +8,10 @@
 //! core publishes.
 
 use bytes::Bytes;
+use interface::modes::read_mode;
 use keyspace::{Interest, Notification};
 
 use crate::dispatch::{Cache, pubsub};
-use crate::modes::read_mode;
 use crate::session::SubscriptionKind;
 
 /// A running script publishes its pending keyspace events once there are more than this many.

@@ -3,13 +3,13 @@
 //! Forwarded requests stay in order by themselves, because their batches have tickets. That is not enough for a request
 //! that cannot be forwarded, for a script that may access any key, or for a request that may notify other clients.
 
+use interface::spec::flag;
 use keyspace::{CoreId, CoreSet, Shards};
 use protocol::Request;
 
 use crate::dispatch::{Cache, Context, Lookup, Prepared, owners};
 use crate::scripting::Reach;
 use crate::session::{ClientIndex, mode};
-use crate::spec::flag;
 
 impl Cache {
     /// True if the requests of several cores have to take effect in one order.
@@ -32,7 +32,7 @@ impl Cache {
 
     /// Takes this core's shards for a borrower.
     pub fn lend_shards(&mut self) -> Box<Shards> {
-        self.dataset.shards.awaited_reads.clone_from(&self.dataset.fetches.awaited);
+        self.dataset.shards.awaited_reads.clone_from(&self.fetches.awaited);
         self.shards.lend()
     }
 

@@ -2,17 +2,18 @@
 //!
 //! Absent on purpose: the choice among those outcomes, which `routing`, `fetch` and `proxy` make.
 
+use interface::spec::{Command, Parts, flag, keys};
 use keyspace::{CoreId, CoreSet};
 use protocol::{Reply, Request, Version};
 
 use crate::dispatch::{Cache, Context, Job, Lookup, Outcome, Prepared};
 use crate::scripting::Reach;
 use crate::session::ClientIndex;
-use crate::spec::{Command, Parts, flag, keys, memcache};
+use crate::verbs;
 
 /// Maximum number of keys in a fan-out (a request split into one request per key). This bounds the memory of the
 /// replies to its parts at 16 MiB. A request for several nodes cannot borrow shards instead, and may have more.
-pub(crate) const FAN_OUT_KEYS_MAX: usize = 1024;
+pub(crate) const FAN_OUT_KEYS_MAX: usize = interface::steps::AT_ONCE_KEYS_MAX;
 
 /// A multi-key request with more arguments than this is a barrier: the client's later requests wait until it has run.
 /// There are two reasons: it may have to borrow shards, and a pipeline of long requests would otherwise hold all their
@@ -107,7 +108,7 @@ impl Cache {
 pub(super) fn cores_needed(cache: &mut Cache, cx: Context<'_>, command: Command) -> Option<CoreSet> {
     let Context { client, prepared, request } = cx;
     Some(match command {
-        Command::Exec => cores_of_transaction(cache, client),
+        Command::EXEC => cores_of_transaction(cache, client),
         _ if command.spec().flags & flag::RUNS_SCRIPT != 0 => cores_of_script(cache, cx, command),
         _ if command.spec().flags & flag::BORROWS_ALL != 0 => cache.shards.all_cores(),
         _ if (command.spec().has_undeclared_keys)(request.args()) => cache.shards.all_cores(),
@@ -123,7 +124,7 @@ pub(super) fn cores_of(cache: &Cache, command: Command, request: Request<'_>) ->
     let mut cores = CoreSet::default();
     for at in positions {
         let key = request.arg(at);
-        if key.len() > item::KEY_BYTES_MAX && (command.spec().parts != Parts::Whole || command == Command::Watch) {
+        if key.len() > item::KEY_BYTES_MAX && (command.spec().parts != Parts::Whole || command == Command::WATCH) {
             return None;
         }
         cores = cores.with(cache.shards.owner(cache.shards.slot(key)));
@@ -176,7 +177,7 @@ pub(super) fn fan_out(
 pub(super) fn fan_out_memcache(cache: &mut Cache, client: ClientIndex, first: usize) -> Outcome {
     cache.clients.get_mut(client).note_request(cache.dataset.now.mono_us);
     cache.timing.note_memcache();
-    Outcome::FanOut(FanOut { first, width: 1, merge: ReplyMerge::Concatenation(memcache::END), is_silent: false })
+    Outcome::FanOut(FanOut { first, width: 1, merge: ReplyMerge::Concatenation(verbs::END), is_silent: false })
 }
 
 #[inline(always)]

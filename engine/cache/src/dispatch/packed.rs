@@ -1,10 +1,11 @@
 //! The bytes in which a prepared request and its caller travel to another core. They never leave the process.
 
+use interface::spec::Command;
 use item::{KeyPlace, Keyspace};
 use protocol::Version;
 
 use crate::dispatch::{Caller, Lookup, Prepared};
-use crate::spec::{Command, memcache};
+use crate::verbs;
 
 /// The first number of a memcached verb. Commands have the lower ones.
 const FIRST_VERB: u16 = 1 << 15;
@@ -20,7 +21,7 @@ impl Prepared {
     #[inline(always)]
     pub fn pack(&self, bytes: &mut [u8; Prepared::PACKED_BYTES]) {
         let lookup = match self.lookup {
-            Lookup::Command(command) => command as u16,
+            Lookup::Command(command) => command.index() as u16,
             Lookup::Memcache(verb) => FIRST_VERB + u16::from(verb.number()),
             Lookup::Invalid(_) => unreachable!("an invalid request is rejected on its client's core"),
         };
@@ -54,7 +55,7 @@ impl Prepared {
         match Command::from_index(number(12).into()) {
             Some(command) if bytes[14] == PLAIN => take(with(Lookup::Command(command), PLAIN)),
             Some(command) => take(with(Lookup::Command(command), bytes[14])),
-            None => take(with(Lookup::Memcache(memcache::Verb::from_number(number(12) as u8)), bytes[14])),
+            None => take(with(Lookup::Memcache(verbs::Verb::from_number(number(12) as u8)), bytes[14])),
         }
     }
 }
@@ -91,13 +92,13 @@ impl Caller {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::spec::COMMAND_COUNT;
 
     #[test]
     fn every_command_verb_and_flag_survives_the_trip() {
-        let commands = (0..COMMAND_COUNT).filter_map(Command::from_index).map(Lookup::Command);
-        let verbs = (0..memcache::Verb::KEYED_COUNT).map(|it| Lookup::Memcache(memcache::Verb::from_number(it)));
+        let commands = (0..Command::all().len()).filter_map(Command::from_index).map(Lookup::Command);
+        let verbs = (0..verbs::Verb::KEYED_COUNT).map(|it| Lookup::Memcache(verbs::Verb::from_number(it)));
         for (number, lookup) in (0u16..).zip(commands.chain(verbs)) {
             let flag = |bit: u16| number >> bit & 1 == 1;
             let prepared = Prepared {

@@ -6,8 +6,9 @@
 //! - CLIENT UNPAUSE is never held.
 //! - CLIENT PAUSE, FAILOVER and a shutdown each end only their own pause.
 
+use interface::modes::cache_mode;
+
 use crate::dispatch::{Cache, Context, Job, Outcome};
-use crate::modes::cache_mode;
 use crate::session::BlockedOn;
 use crate::wait::{Holder, Wait, WaitReason, WaitReasons};
 
@@ -38,7 +39,7 @@ impl Cache {
     }
 
     /// Starts the pause of CLIENT PAUSE for the client with this ID, or makes it longer or stricter.
-    pub(crate) fn pause(&mut self, until_us: u64, all: bool, client_id: u64) {
+    pub fn pause(&mut self, until_us: u64, all: bool, client_id: u64) {
         let new = Pause { until_us, all, holder: Some(Holder::Client(client_id)) };
         let old = self.client_pause.unwrap_or(new);
         self.client_pause = Some(Pause { until_us: until_us.max(old.until_us), all: all || old.all, ..new });
@@ -47,7 +48,7 @@ impl Cache {
     }
 
     /// Ends the pause of CLIENT PAUSE, if any.
-    pub(crate) fn unpause(&mut self) {
+    pub fn unpause(&mut self) {
         if self.client_pause.take().is_some() {
             // A pause that remains holds no reads.
             self.waits.wake(WaitReason::Pause);

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use interface::spec::flag;
 use item::Key;
 use keyspace::CoreSet;
 use keyspace::successors::Prediction;
@@ -12,7 +13,7 @@ use keyspace::successors::Prediction;
 use crate::dispatch::origin::{gate, may_store};
 use crate::dispatch::{Cache, Context, Lookup, Outcome};
 use crate::origins::{DATABASE, OriginEvent};
-use crate::spec::{flag, memcache};
+use crate::verbs;
 
 /// A core with this many events drops further predictions.
 const PENDING_MAX: usize = 1024;
@@ -23,14 +24,14 @@ pub(super) fn note_request(cache: &mut Cache, cx: Context<'_>, outcome: Option<&
     let session = cache.clients.get(client);
     let database = match prepared.lookup {
         Lookup::Command(command) if command.spec().flags & flag::READONLY != 0 => session.database(),
-        Lookup::Memcache(verb) if !verb.writes() => memcache::DATABASE,
+        Lookup::Memcache(verb) if !verb.writes() => verbs::DATABASE,
         Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => return,
     };
     let client_id = cache.clients.acting_id(client);
     let (Some(predictor), Some(bytes)) = (&mut cache.predictor, gate::only_key(prepared, request)) else { return };
     let key = Key { keyspace: cache.dataset.shards.keyspace(database), place: prepared.place, bytes };
     let was_prefetched = predictor.note_read(&key, cache.dataset.now.unix_ms);
-    cache.dataset.statistics.counters.prefetch_hits += u64::from(was_prefetched);
+    cache.statistics.counters.prefetch_hits += u64::from(was_prefetched);
     if !was_prefetched && !matches!(outcome, Some(Outcome::Queued { .. })) {
         return;
     }

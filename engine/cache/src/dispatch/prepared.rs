@@ -4,14 +4,15 @@
 //! read when the request runs.
 
 use cluster::NodeId;
+use interface::spec::{Command, flag};
 use item::{KEY_BYTES_MAX, KeyPlace, Keyspace};
 use keyspace::CoreId;
 use protocol::Request;
 
 use crate::dispatch::{Cache, FanOut, Job, LONG_REQUEST_MIN, LookupError};
 use crate::origins::FlightId;
-use crate::session::{ClientIndex, Session};
-use crate::spec::{Command, StatsNeeded, flag, memcache};
+use crate::session::{ClientIndex, Session, StatsNeeded};
+use crate::verbs;
 use crate::wait::WaitReason;
 
 /// A request that was looked up and routed.
@@ -39,7 +40,7 @@ impl Prepared {
     /// A prepared memcached request.
     #[inline]
     pub(crate) fn memcache(
-        verb: memcache::Verb,
+        verb: verbs::Verb,
         keyspace: Keyspace,
         place: Option<KeyPlace>,
         is_home: bool,
@@ -104,6 +105,11 @@ impl Prepared {
         matches!(self.lookup, Lookup::Command(own) if own == command)
     }
 
+    /// True if it runs a command with any of these bits of `flag`.
+    pub(crate) fn has(&self, flags: u64) -> bool {
+        matches!(self.lookup, Lookup::Command(command) if command.has(flags))
+    }
+
     /// True if no other request may be in flight on any core while it runs.
     pub(crate) fn needs_quiet(&self, session: &Session) -> bool {
         matches!(self.lookup, Lookup::Command(command) if session.flags_of(command) & flag::QUIESCE != 0)
@@ -127,7 +133,7 @@ impl Prepared {
     /// True if it can follow its connection's forwarded requests in their batch, even if its keys are on this core.
     #[inline]
     pub fn may_join_batch(&self) -> bool {
-        !self.is_barrier || self.is(Command::Mset)
+        !self.is_barrier || self.is(Command::MSET)
     }
 
     /// True for a script, a set operation or the like, which may take longer than a whole batch of other requests.
@@ -139,7 +145,7 @@ impl Prepared {
     /// True if the request may notify other clients, which must then see the client's earlier writes.
     pub fn may_notify_others(&self) -> bool {
         let Lookup::Command(command) = self.lookup else { return false };
-        matches!(command, Command::Publish | Command::Spublish | Command::Exec)
+        matches!(command, Command::PUBLISH | Command::SPUBLISH | Command::EXEC)
             || command.spec().flags & flag::RUNS_SCRIPT != 0
     }
 
@@ -147,7 +153,7 @@ impl Prepared {
     /// `is_barrier`) need any, so other commands pay for a single test.
     pub fn shows(&self, session: &Session) -> StatsNeeded {
         match self.lookup {
-            Lookup::Command(Command::Exec) => session.shows_at_exec(),
+            Lookup::Command(Command::EXEC) => session.shows_at_exec(),
             Lookup::Command(command) => StatsNeeded::by(command),
             Lookup::Memcache(_) | Lookup::Invalid(_) => StatsNeeded::default(),
         }
@@ -160,7 +166,7 @@ impl Prepared {
 pub(crate) enum Lookup {
     Command(Command),
     /// A memcached request.
-    Memcache(memcache::Verb),
+    Memcache(verbs::Verb),
     Invalid(LookupError),
 }
 

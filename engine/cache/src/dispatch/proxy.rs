@@ -12,16 +12,16 @@
 
 use std::sync::{Arc, OnceLock};
 
+use interface::spec::{Command, Parts, flag};
+use interface::{Call, CommandError};
 use protocol::memcache::binary::Header;
 use protocol::{Arg, Reply, Request};
 
 use crate::acl::User;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Call, Context, Effect, Event, Job, JobState, Outcome, owners, pause, slots};
-use crate::error::CommandError;
+use crate::dispatch::{Cache, Context, Effect, Event, Job, JobState, Outcome, owners, pause, slots};
 use crate::session::{ClientIndex, mode};
-use crate::spec::memcache::{self, Verb};
-use crate::spec::{Command, Parts, flag};
+use crate::verbs::{self, Verb};
 use crate::wait::{Wait, WaitReason};
 
 /// The most keys of a request that is split among nodes. Its core sends all parts in one tick.
@@ -99,7 +99,7 @@ pub(super) fn try_forward(
         && matches!(slot_error, SlotError::Moved { node, .. } if cache.cluster.has_copy_of(*node));
     let is_wanted = if session.is_peer { session.may_relay } else { cache.settings.cluster_proxy || is_too_stale };
     // VGET with options may block, which would delay all other requests on the shared connection to that node.
-    let may_wait = command == Command::Vget && request.len() > 2;
+    let may_wait = command == Command::VGET && request.len() > 2;
     if !is_wanted || is_bound || may_wait || command.spec().flags & LOCAL != 0 {
         return None;
     }
@@ -154,7 +154,7 @@ pub(super) fn try_forward(
 }
 
 /// Refuses a WAIT or WAITAOF that would confirm writes which other nodes have run.
-pub(crate) fn check_wait(cache: &mut Cache, call: &Call<'_>) -> Result<(), CommandError> {
+pub fn check_wait(cache: &mut Cache, call: &Call<'_>) -> Result<(), CommandError> {
     const FORWARDED: CommandError =
         CommandError::text("ERR cannot wait for writes that cluster-proxy has forwarded; send them to their own node");
     if std::mem::take(&mut cache.clients.get_mut(call.client).has_forwarded_write) { Err(FORWARDED) } else { Ok(()) }
@@ -201,8 +201,8 @@ fn memcache_keys<'r>(cache: &Cache, cx: Context<'r>, verb: Verb) -> Option<&'r [
     if !prepared.has_key || request.len() < words_min && Header::of(request).is_none() || cache.needs_auth(client) {
         return None;
     }
-    let words = &request.args()[memcache::keys_of(verb, request).unwrap_or(first..first + 1)];
-    (memcache::are_keys_valid(words) && memcache::is_well_formed(verb, request)).then_some(words)
+    let words = &request.args()[verbs::keys_of(verb, request).unwrap_or(first..first + 1)];
+    (verbs::are_keys_valid(words) && verbs::is_well_formed(verb, request)).then_some(words)
 }
 
 /// With `cluster-proxy`, loads a script on the other nodes too, since clients may call it for any key.
@@ -213,7 +213,7 @@ pub(crate) fn share_script(cache: &mut Cache, call: &Call<'_>) {
 }
 
 /// Sends a command to all other nodes, unless it came from one.
-pub(crate) fn broadcast(cache: &mut Cache, call: &Call<'_>) {
+pub fn broadcast(cache: &mut Cache, call: &Call<'_>) {
     let is_own = !cache.clients.get(call.client).is_peer && !cache.is_replicated(call);
     if is_own
         && cache.cluster.membership.as_ref().is_some_and(|membership| membership.cluster_state.view.nodes().len() > 1)
@@ -248,8 +248,8 @@ pub(super) fn forward_memcache(
     slot_error: SlotError,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    let is_silent = memcache::is_silent(verb, protocol::memcache::split_value(cx.request).0);
-    let line = match (slot_error, memcache::keys_of(verb, cx.request)) {
+    let is_silent = verbs::is_silent(verb, protocol::memcache::split_value(cx.request).0);
+    let line = match (slot_error, verbs::keys_of(verb, cx.request)) {
         (SlotError::Moved { .. }, _) if !cache.clients.get(cx.client).may_forward() => {
             "SERVER_ERROR another node serves the key, try again".to_owned()
         }

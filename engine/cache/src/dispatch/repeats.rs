@@ -1,17 +1,18 @@
 //! Reads that share the reply of an equal read: which may, and how they are counted.
 
+use interface::modes::{cache_mode, read_mode};
+use interface::spec::Command;
 use item::Key;
 use protocol::{Arg, Request};
 
 use crate::dispatch::{Cache, Caller, Lookup, Prepared, hotkeys};
-use crate::modes::{cache_mode, read_mode};
-use crate::spec::{Command, memcache};
+use crate::verbs;
 
 impl Prepared {
     /// The hash of the key, for GET, memcached's `get`, and their parts of a multi-key read.
     #[inline]
     pub fn plain_read_hash(&self) -> Option<u64> {
-        matches!(self.lookup, Lookup::Command(Command::Get) | Lookup::Memcache(memcache::Verb::Get))
+        matches!(self.lookup, Lookup::Command(Command::GET) | Lookup::Memcache(verbs::Verb::Get))
             .then_some(self.place.hash)
     }
 }
@@ -53,8 +54,8 @@ impl Cache {
             false => reply.starts_with(b"$-") || reply.starts_with(b"_"),
         };
         let (all, hits) = (u64::from(count), if is_miss { 0 } else { u64::from(count) });
-        self.statistics.counters.keyspace_hits += hits;
-        self.statistics.counters.keyspace_misses += all - hits;
+        self.reads.hits += hits;
+        self.reads.misses += all - hits;
         if prepared.is_memcache() {
             self.memcache.counters.get_commands += all;
             self.memcache.counters.get_hits += hits;
@@ -72,7 +73,7 @@ impl Cache {
 
     /// The key of a plain read from another core.
     pub(super) fn key_of_read<'k>(&self, caller: &Caller, prepared: &Prepared, request: Request<'k>) -> Key<'k> {
-        let database = if prepared.is_memcache() { memcache::DATABASE } else { caller.database() };
+        let database = if prepared.is_memcache() { verbs::DATABASE } else { caller.database() };
         Key { keyspace: self.shards.keyspace(database), place: prepared.place, bytes: request.arg(1) }
     }
 

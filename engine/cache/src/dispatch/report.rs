@@ -1,11 +1,11 @@
 //! Collects the statistics of one core, and merges those of all cores.
 
+use interface::CommandError;
+use interface::spec::Command;
 use keyspace::DATABASE_COUNT;
 use protocol::Reply;
 
 use crate::dispatch::{Cache, Outcome, blocking};
-use crate::error::CommandError;
-use crate::spec::Command;
 use crate::stats::{
     CommandCounters, CommandReport, CoreReport, DatabaseReport, DurationCounts, HOT_RATES_MAX, KeyReport, LogKind,
     PersistenceReport, ReplicationReport, Report,
@@ -41,7 +41,7 @@ impl Cache {
             blocking_keys_on_nokey: self
                 .shards
                 .observers
-                .blocking_keys(|waiter| blocking::is_blocked_in(waiter, Command::Xreadgroup))
+                .blocking_keys(|waiter| blocking::is_blocked_in(waiter, Command::XREADGROUP))
                 as u64,
             accounts: self.accounts.own,
             account_bounds: self.accounts.bounds,
@@ -88,6 +88,7 @@ impl Cache {
     /// This core's counters. The first core adds the failed logins that no core has seen.
     fn counters(&self, is_first: bool) -> CommandCounters {
         let mut counters = self.statistics.counters;
+        (counters.keyspace_hits, counters.keyspace_misses) = (self.reads.hits, self.reads.misses);
         let [passwords, certificates] = if is_first { self.acl.shared.failed_login_counts() } else { [0; 2] };
         counters.acl_denied_auth += passwords;
         counters.acl_denied_certificate += certificates;
@@ -128,13 +129,13 @@ impl Cache {
     }
 
     /// The latency histograms of the commands that `wants` selects.
-    pub(crate) fn durations(&self, wants: impl Fn(Command) -> bool) -> Vec<(Command, DurationCounts)> {
-        let all = Command::all().iter().zip(&self.statistics.durations).filter(|(command, _)| wants(**command));
-        all.filter_map(|(command, durations)| Some((*command, durations.as_deref()?.counts()))).collect()
+    pub fn durations(&self, wants: impl Fn(Command) -> bool) -> Vec<(Command, DurationCounts)> {
+        let wanted = Command::all().iter().copied().filter(|command| wants(*command));
+        wanted.filter_map(|it| Some((it, self.statistics.durations[it.index()].as_deref()?.counts()))).collect()
     }
 
     /// Runs `finish` with the merged report of all cores.
-    pub(crate) fn gather_report(
+    pub fn gather_report(
         &mut self,
         command: Option<Command>,
         reply: &mut Reply<'_>,
@@ -145,7 +146,7 @@ impl Cache {
             reply,
             move |cache| {
                 let mut report = cache.report();
-                if command == Some(Command::MemoryStats) {
+                if command == Some(Command::MEMORY_STATS) {
                     for database in &mut report.databases {
                         database.index_bytes = cache.shards.index_bytes(cache.shards.keyspace(database.index));
                     }
@@ -247,7 +248,7 @@ impl Cache {
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::Rig;
+    use rig::Rig;
 
     #[test]
     fn memory_stats_measures_the_index_of_each_database() {

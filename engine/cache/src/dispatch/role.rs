@@ -1,20 +1,21 @@
 //! Replication steps that affect the whole core: attaching replicas and the primary, and changing roles.
 
-use crate::dispatch::{Cache, Call, Effect, admission, blocking};
-use crate::error::CommandError;
-use crate::modes::cache_mode;
+use interface::modes::cache_mode;
+use interface::{Call, CommandError};
+
+use crate::dispatch::{Cache, Effect, admission, blocking};
 use crate::replication::{ApplyState, JournalEvent, Primary};
 use crate::session::ClientIndex;
 
 impl Cache {
     /// True if the command comes from the primary or the AOF, also if another core has forwarded it here. Commands must
     /// ask this, and not whether their client is the primary's connection.
-    pub(crate) fn is_replicated(&self, call: &Call<'_>) -> bool {
+    pub fn is_replicated(&self, call: &Call<'_>) -> bool {
         self.replication.is_primary(call.client) || call.client == ClientIndex::PROXY && self.is_replaying()
     }
 
     /// Completes the handshake and hands the client's connection to the replication source.
-    pub(crate) fn become_replica(&mut self, client: ClientIndex) -> Result<(), CommandError> {
+    pub fn become_replica(&mut self, client: ClientIndex) -> Result<(), CommandError> {
         if !self.primary_role.is_enabled() {
             return Err(CommandError::text("ERR this runtime does not support replicas"));
         }
@@ -34,13 +35,13 @@ impl Cache {
     }
 
     /// Pauses writes on this core until the failover ends.
-    pub(crate) fn pause_for_failover(&mut self) {
+    pub fn pause_for_failover(&mut self) {
         self.replication.is_paused_for_failover = true;
         self.refresh_pause();
     }
 
     /// Sets or clears the primary. Requires all shards, and no request in flight.
-    pub(crate) fn set_primary(&mut self, primary: Option<Primary>) -> Result<(), CommandError> {
+    pub fn set_primary(&mut self, primary: Option<Primary>) -> Result<(), CommandError> {
         change_primary(self, primary, false)
     }
 

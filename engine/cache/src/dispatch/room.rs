@@ -3,34 +3,20 @@
 //! Such an operation is checked once, before its first change, and then finishes. Commands that only drain data need
 //! no check, so consumers can always empty a full server.
 
+use interface::spec::{Command, flag, keys};
+use interface::text::number;
+use interface::{Call, CommandError, Verdict};
 use item::{KEY_BYTES_MAX, Key, Keyspace};
 use keyspace::DATABASE_COUNT;
 use l1::Growth;
 use protocol::{Arg, Request};
 
-use crate::dispatch::{Cache, Call, Dataset, Lookup};
-use crate::error::CommandError;
+use crate::dispatch::{Cache, Lookup};
 use crate::session::{ClientIndex, Transaction};
-use crate::spec::{Command, flag, keys};
 use crate::stats::Incident;
-use crate::text::number;
 
 /// A larger MSET runs as one operation, so that it cannot evict its own keys.
 const PART_BYTES_MAX: u64 = 256 * 1024;
-
-/// Whether the running script or transaction may use memory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// No transaction is running, and no command of a script.
-    #[default]
-    None,
-    /// A transaction has changed nothing so far, and has not asked for memory.
-    Undecided,
-    /// It has passed the check or begun to write, and is not checked again.
-    Granted,
-    /// A script in a transaction was refused before anything had changed.
-    Refused,
-}
 
 /// What the running script or transaction has done, so that it is reported only if it is really partly applied.
 #[derive(Debug, Default)]
@@ -69,39 +55,9 @@ impl Cache {
     }
 }
 
-impl Dataset {
-    /// Runs writes that must all succeed or all fail. They are not checked against the memory limit, so `writes` calls
-    /// an `admit_` function first, unless it only moves data.
-    pub(crate) fn as_one_operation<T>(&mut self, writes: impl FnOnce(&mut Dataset) -> T) -> T {
-        self.shards.begin_operation();
-        let result = writes(self);
-        self.shards.end_operation();
-        result
-    }
-
-    /// Checks that strings can be stored under all these keys.
-    pub(crate) fn admit_strings<'a>(
-        &mut self,
-        pairs: impl Iterator<Item = (&'a [u8], Arg<'a>)>,
-    ) -> Result<(), CommandError> {
-        let (mut bytes, value_bytes_max) = (0, self.value_bytes_max());
-        for (key, value) in pairs {
-            if value.bytes().len() > value_bytes_max {
-                return Err(CommandError::too_long(value_bytes_max));
-            }
-            bytes += self.shards.cost_of(key.len(), value.bytes().len());
-        }
-        if self.verdict == Verdict::Granted || self.shards.has_ample_room(bytes) {
-            return Ok(());
-        }
-        Ok(self.shards.admit(bytes, &[])?)
-    }
-}
-
 /// Whether a full server refuses a command. Redis also refuses the moves between lists, with which consumers take jobs.
 pub(crate) fn needs_memory(command: Command) -> bool {
-    command.spec().flags & flag::DENYOOM != 0
-        && !matches!(command, Command::Lmove | Command::Blmove | Command::Rpoplpush | Command::Brpoplpush)
+    command.spec().flags & flag::DENYOOM != 0 && !command.has(flag::ONLY_MOVES)
 }
 
 /// Whether there is memory for a script with `key_count` keys to begin.
@@ -132,7 +88,7 @@ pub(crate) fn admit_transaction(
     for queued in &transaction.queued {
         queued.with(|request| {
             let Some((command, positions)) = keys_of(cache, call.client, request) else { return };
-            if command == Command::Select
+            if command == Command::SELECT
                 && let Some(database @ 0..DATABASE_COUNT) = number::parse(request.arg(1)).map(|number| number as usize)
             {
                 keyspace = cache.shards.keyspace(database);

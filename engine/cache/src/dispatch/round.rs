@@ -10,13 +10,13 @@
 //! - A round ends between two commands or transactions, so readers see only states that the primary has had.
 //! - Each of its commands writes one key, or publishes a message.
 
+use interface::modes::cache_mode;
+use interface::spec::{Command, keys};
 use keyspace::{CoreSet, DATABASE_COUNT, SLOT_COUNT};
 use protocol::{Arg, Request, scan_request};
 
 use crate::dispatch::{Cache, Caller, Context, FanOut, Lookup, Outcome, Prepared, ReplyMerge, monitor};
-use crate::modes::cache_mode;
 use crate::session::ClientIndex;
-use crate::spec::{Command, keys};
 
 /// The slot whose owner publishes the messages. One core does, so that they stay in order.
 pub const MESSAGE_SLOT: u16 = 0;
@@ -136,14 +136,14 @@ impl Cache {
         self.clients.get_mut(ClientIndex::PROXY).select(entry.database.into());
         let prepared = self.prepare(ClientIndex::PROXY, Request::new(args));
         let Lookup::Command(command) = prepared.lookup else { return None };
-        (prepared.is_home && keys::writes_one_key(command, args.len()) || command == Command::Publish)
+        (prepared.is_home && keys::writes_one_key(command, args.len()) || command == Command::PUBLISH)
             .then_some(prepared)
     }
 }
 
 /// True if a request is a round.
 pub(super) fn is_round(cache: &Cache, cx: Context<'_>) -> bool {
-    cx.prepared.is(Command::Replconf)
+    cx.prepared.is(Command::REPLCONF)
         && cx.request.len() == 4
         && cx.request.arg(1) == b"round"
         && cache.replication.is_primary(cx.client)

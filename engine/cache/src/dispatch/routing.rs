@@ -17,6 +17,7 @@
 //!
 //! The queues between cores belong to the server.
 
+use interface::spec::{Command, Parts, flag};
 use keyspace::{CoreId, CoreSet};
 use protocol::{Arg, Reply, Request};
 
@@ -24,7 +25,7 @@ use crate::dispatch::{
     Cache, Context, FAN_OUT_KEYS_MAX, Job, Lookup, Outcome, Prepared, attachment, owners, script, steps,
 };
 use crate::session::ClientIndex;
-use crate::spec::{Command, Parts, flag, memcache};
+use crate::verbs;
 
 impl Cache {
     /// Prepares the part of a fan-out for `key`, and returns it with the core that runs it. The part's arguments
@@ -86,7 +87,7 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
     if !shape.is_routed {
         return None;
     }
-    if command == Command::Mset && has_pairs_on_two_cores(cache, cx) && may_split_pairs(cache, request) {
+    if command == Command::MSET && has_pairs_on_two_cores(cache, cx) && may_split_pairs(cache, request) {
         return Some(owners::fan_out(cache, client, command, reply, request));
     }
     let cores = owners::cores_needed(cache, cx, command)?;
@@ -97,7 +98,7 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
     let is_many = shape.may_wait || shape.has_more_keys && request.len() > usize::from(shape.first_key) + 1;
     let may_stall = is_many && (cache.fetches.is_on || cache.flights.may_name_origin(request.args()));
     let may_stall = may_stall || shape.may_be_long && steps::may_be_long(cache, command, request);
-    let may_stall = may_stall || command == Command::Mget && request.len() > FAN_OUT_KEYS_MAX;
+    let may_stall = may_stall || command == Command::MGET && request.len() > FAN_OUT_KEYS_MAX;
     if let (Some(core), 1, false) = (cores.lowest(), cores.len(), may_stall) {
         if may_block(command, request) {
             return Some(Outcome::Job(Box::new(Job::attempt(cache, cx, core))));
@@ -112,7 +113,7 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
         }
     }
     let is_fan_out = match command.spec().parts {
-        Parts::Whole => command == Command::Mset && may_split_pairs(cache, request),
+        Parts::Whole => command == Command::MSET && may_split_pairs(cache, request),
         Parts::Sum => true,
         Parts::Elements(_) => request.len() <= FAN_OUT_KEYS_MAX,
     };
@@ -152,18 +153,18 @@ fn may_block(command: Command, request: Request<'_>) -> bool {
 pub(super) fn route_memcache(
     cache: &mut Cache,
     cx: Context<'_>,
-    verb: memcache::Verb,
+    verb: verbs::Verb,
     reply: &mut Reply<'_>,
 ) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
-    if verb == memcache::Verb::FlushAll {
+    if verb == verbs::Verb::FlushAll {
         return Some(owners::borrow(cache, cache.shards.all_cores(), prepared, request));
     }
     if !prepared.has_key {
         return None;
     }
     let home = cache.shards.core();
-    let Some(keys) = memcache::keys_of(verb, request) else {
+    let Some(keys) = verbs::keys_of(verb, request) else {
         let owner = cache.shards.owner(prepared.place.slot);
         if owner == home && !cache.forwards_all || is_borrowed(cache, owner) {
             return None;
@@ -176,15 +177,15 @@ pub(super) fn route_memcache(
     for key in request.args()[keys.clone()].iter().filter(is_short) {
         cores = cores.with(cache.shards.owner(cache.shards.slot(key.bytes())));
     }
-    if usable_cores(cache).contains_all(cores) || !memcache::is_well_formed(verb, request) {
+    if usable_cores(cache).contains_all(cores) || !verbs::is_well_formed(verb, request) {
         return None;
     }
     if keys.len() > FAN_OUT_KEYS_MAX {
         return Some(owners::borrow(cache, cores, prepared, request));
     }
     let fan_out = owners::fan_out_memcache(cache, client, keys.start);
-    if !memcache::are_keys_valid(&request.args()[keys]) {
-        reply.memcache_line(memcache::BAD_LINE.as_bytes());
+    if !verbs::are_keys_valid(&request.args()[keys]) {
+        reply.memcache_line(verbs::BAD_LINE.as_bytes());
         return Some(Outcome::Done);
     }
     Some(fan_out)

@@ -1,16 +1,16 @@
 //! Starts snapshots, and prepares for an AOF replay or a shutdown.
 
+use interface::CommandError;
+use interface::modes::cache_mode;
 use keyspace::{Busy, SsdPart, rdb};
 
 use crate::dispatch::{Cache, role};
-use crate::error::CommandError;
-use crate::modes::cache_mode;
 use crate::persistence::{BackupScope, BackupSnapshot};
 use crate::replication::AckCounts;
 
 impl Cache {
     /// Starts a save and returns its number. Requires all shards.
-    pub(crate) fn begin_save(&mut self) -> Result<u64, CommandError> {
+    pub fn begin_save(&mut self) -> Result<u64, CommandError> {
         if !self.saves.may_start() {
             return Err(CommandError::text("ERR Background save already in progress"));
         }

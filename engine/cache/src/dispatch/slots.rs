@@ -1,11 +1,11 @@
 //! Keeps a core's open slots current, and checks that this node serves a command's keys.
 
+use interface::spec::{Command, flag, keys};
 use protocol::Request;
 
 use crate::cluster::{ClusterMember, SlotError};
 use crate::dispatch::{Cache, Lookup};
 use crate::session::ClientIndex;
-use crate::spec::{Command, flag, keys};
 use crate::wait::{Wait, WaitReason};
 
 /// How often a core checks for a new lease, or for the release of newly gained slots, in microseconds.
@@ -45,13 +45,13 @@ pub(super) fn check_command(
     let mut named = NamedKeys::default();
     // The migration commands work on slots that are not served to clients.
     match command {
-        Command::PinionExport => return Ok(()),
-        Command::PinionImport | Command::PinionSsdStore => {
+        Command::PINION_EXPORT => return Ok(()),
+        _ if command.has(flag::IMPORTS) => {
             return cache.cluster.check_import(&cache.settings, &cache.clients, client, keyspace::slot(request.arg(2)));
         }
         _ => {}
     }
-    if command == Command::Exec {
+    if command == Command::EXEC {
         for request in cache.clients.get(client).queued() {
             request.with(|request| match cache.prepare(client, request).lookup {
                 Lookup::Command(command) => named.add(cache, command, request),
@@ -72,9 +72,9 @@ pub(super) fn check_command(
     if session.is_peer && cache.cluster.is_importer(session.id(), slot) {
         return cache.cluster.check_import(&cache.settings, &cache.clients, client, slot);
     }
-    let is_message = matches!(command, Command::Ssubscribe | Command::Sunsubscribe | Command::Spublish);
+    let is_message = command.has(flag::SHARDED);
     // Only the primary's messages reach all subscribers of a shard.
-    let writes = flags & flag::WRITE != 0 || command == Command::Spublish && cache.is_replica();
+    let writes = flags & flag::WRITE != 0 || command == Command::SPUBLISH && cache.is_replica();
     cache.cluster.check_slot(
         &cache.settings,
         slot,
@@ -112,16 +112,16 @@ struct NamedKeys {
 impl NamedKeys {
     fn add(&mut self, cache: &Cache, command: Command, request: Request<'_>) -> Result<(), SlotError> {
         match command {
-            Command::Ssubscribe | Command::Sunsubscribe => {
+            Command::SSUBSCRIBE | Command::SUNSUBSCRIBE => {
                 request.args()[1..].iter().try_for_each(|channel| self.add_slot(channel.bytes()))
             }
-            Command::Spublish => self.add_slot(request.arg(1)),
-            Command::Clusterscan if request.arg(1) != b"0" => self.add_slot(request.arg(1)),
+            Command::SPUBLISH => self.add_slot(request.arg(1)),
+            Command::CLUSTERSCAN if request.arg(1) != b"0" => self.add_slot(request.arg(1)),
             _ if command.spec().keys.is_empty() => Ok(()),
             _ => {
                 // A command with malformed arguments fails anyway.
                 let positions = keys::positions(command.spec().keys, request.args()).unwrap_or_default();
-                let target = keys::store_target(command, request.args());
+                let target = command.store_target(request.args());
                 positions.into_iter().chain(target).map(|at| request.arg(at)).try_for_each(|key| {
                     let bound_ms = cache.cluster.classes().and_then(|classes| classes.bound_ms(key));
                     self.bound_ms = self.bound_ms.into_iter().chain(bound_ms).min();

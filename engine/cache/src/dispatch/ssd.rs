@@ -1,10 +1,10 @@
 //! Background work and settings of the SSD tier: pending demotions, and its items for replicas after a full sync.
 
+use interface::modes::cache_mode;
 use keyspace::SsdOptions;
 
 use crate::accounts::Account;
 use crate::dispatch::Cache;
-use crate::modes::cache_mode;
 use crate::replication::JournalEvent;
 use crate::stats::Incident;
 
@@ -101,7 +101,7 @@ pub(super) fn sample(cache: &mut Cache) {
     let (dropped_before, keys_before) = (cache.fetches.dropped_count, cache.fetches.key_count);
     let (faults_before, busy_before) = (cache.fetches.fault_count, cache.fetches.busy_count);
     let (oversized_before, displaced_before) = (cache.fetches.oversized_count, cache.fetches.displaced_count);
-    cache.dataset.fetches.sample(&mut cache.dataset.shards);
+    cache.fetches.sample(&mut cache.dataset.shards);
     for (incident, count) in [
         (Incident::SsdOversized, cache.fetches.oversized_count.saturating_sub(oversized_before)),
         (Incident::SsdIndexFull, cache.fetches.displaced_count.saturating_sub(displaced_before)),

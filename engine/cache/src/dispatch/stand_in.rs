@@ -6,13 +6,13 @@
 //! Invariant: a request that a stand-in runs needs nothing that is particular to the owner's `Cache`, such as its
 //! waiting requests, its Lua states or its subscribers.
 
+use interface::modes::cache_mode;
+use interface::spec::flag;
 use keyspace::{Busy, CoreId, CoreSet, Shards};
 use protocol::Request;
 
 use crate::dispatch::{Cache, Caller, Job, Lookup, Outcome, Prepared, hotkeys, owners};
-use crate::modes::cache_mode;
 use crate::session::ClientIndex;
-use crate::spec::flag;
 
 impl Prepared {
     /// True if a stand-in may run it. An EXEC also depends on its `Attachment`.

@@ -3,11 +3,12 @@
 //! Fast commands are not timed one by one. A run of consecutive fast commands in a batch, called a span, is timed as a
 //! whole, and its time is divided equally among them. Other commands are timed individually.
 
+use interface::Call;
+use interface::spec::{Command, flag};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, Job, JobState, Outcome, apply, commandlog};
+use crate::dispatch::{Cache, Job, JobState, Outcome, apply, commandlog};
 use crate::session::ClientIndex;
-use crate::spec::{Command, flag};
 use crate::stats::{
     Cause, CauseTimes, Event, LATE_US, LateCommand, LogKind, LoggedRequest, PRECISE_EVERY_US, PRECISE_FOR_US,
     is_precise,
@@ -70,7 +71,7 @@ impl Cache {
     }
 
     /// Reports an event to the latency monitor if it reaches the threshold.
-    pub(crate) fn note_latency(&mut self, event: Event, spent_ns: u64) {
+    pub fn note_latency(&mut self, event: Event, spent_ns: u64) {
         let (threshold_ms, ms) = (self.settings.latency_monitor_threshold, spent_ns / 1_000_000);
         if threshold_ms > 0 && ms >= threshold_ms {
             self.latency.add(event, self.clock_ms() / 1000, ms);
@@ -125,7 +126,7 @@ pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, r
     if matches!(state, JobState::Done | JobState::Close)
         && let Some((command, asked)) = job.asked.take()
     {
-        cache.dataset.statistics.ran(command, 1, job.spent_ns, 0, cache.dataset.settings.latency_tracking);
+        cache.statistics.ran(command, 1, job.spent_ns, 0, cache.dataset.settings.latency_tracking);
         log_finished(cache, command, asked, job.spent_ns, reply.bytes_since(start));
     }
     state
@@ -156,7 +157,7 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
         return;
     }
     if others > 0 {
-        cache.dataset.statistics.ran_memcache(others, elapsed_ns / total);
+        cache.statistics.ran_memcache(others, elapsed_ns / total);
     }
     let mut left_ns = elapsed_ns % total;
     let mut all_fast = true;
@@ -164,13 +165,7 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
         let calls = u64::from(std::mem::take(&mut timing.counts[command.index()]));
         // The first command gets the remainder, so that the sums are exact.
         let left_ns = std::mem::take(&mut left_ns);
-        cache.dataset.statistics.ran(
-            command,
-            calls,
-            elapsed_ns / total,
-            left_ns,
-            cache.dataset.settings.latency_tracking,
-        );
+        cache.statistics.ran(command, calls, elapsed_ns / total, left_ns, cache.dataset.settings.latency_tracking);
         all_fast &= command.spec().flags & flag::FAST != 0;
     }
     let (only, slow_ns) = (Some(timing.seen[0]).filter(|_| timing.seen_count == 1 && others == 0), timing.slow_ns);
@@ -198,7 +193,7 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
     // Accounts for nested commands, such as those of EXEC.
     end_span(cache, now_ns);
     note_run(cache, call.command, Some(call.client), now_ns.saturating_sub(began_ns));
-    let spent_ns = now_ns.saturating_sub(began_ns) + cache.long.earlier_ns;
+    let spent_ns = now_ns.saturating_sub(began_ns) + cache.long_commands.earlier_ns;
     if let Outcome::Job(job) = outcome {
         job.spent_ns = spent_ns;
         job.asked = Some((call.command, commandlog::describe(cache, call.command, call.request, call.client)));
@@ -207,7 +202,7 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
     if cache.blocked.defers_count(spent_ns) {
         return;
     }
-    cache.dataset.statistics.ran(call.command, 1, spent_ns, 0, cache.dataset.settings.latency_tracking);
+    cache.statistics.ran(call.command, 1, spent_ns, 0, cache.dataset.settings.latency_tracking);
     if spent_ns >= cache.timing.slow_ns {
         let asked = commandlog::describe(cache, call.command, call.request, call.client);
         record_slow(cache, call.command, spent_ns, asked);

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use interface::CommandError;
+use interface::spec::{Command, flag, keys};
 use item::Key;
 use keyspace::{CoreId, CoreSet, QueuedInvalidation};
 use protocol::{Reply, Request, Version};
 
 use crate::dispatch::{Cache, Effect, Outcome, notifications};
-use crate::error::CommandError;
 use crate::pubsub::{Invalidation, TrackedKeys};
 use crate::session::{ClientIndex, ClientTracking};
-use crate::spec::{Command, flag, keys};
 
 impl Cache {
     /// Turns tracking off for a client.
-    pub(crate) fn disable_tracking(&mut self, client: ClientIndex) {
+    pub fn disable_tracking(&mut self, client: ClientIndex) {
         if self.clients.get(client).tracking.is_some() {
             set_options(self, client, None);
         }
@@ -50,7 +50,7 @@ impl Cache {
 }
 
 /// Turns tracking on for a client, or changes its options.
-pub(crate) fn enable(cache: &mut Cache, client: ClientIndex, command: Command, tracking: ClientTracking) -> Outcome {
+pub fn enable(cache: &mut Cache, client: ClientIndex, command: Command, tracking: ClientTracking) -> Outcome {
     let Some(id) = tracking.redirect else { return enable_now(cache, client, command, tracking) };
     let exists = move |cache: &mut Cache| cache.clients.by_id(id).is_some();
     let job = cache.gather_job(command, exists, move |cache, answers, _| {

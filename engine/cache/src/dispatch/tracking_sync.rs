@@ -53,9 +53,10 @@ impl SyncRounds {
 
 /// One request.
 #[derive(Debug)]
-pub(crate) struct SyncJob {
+pub struct SyncJob {
     /// The round that it waits for, once it has run.
     pub round: Option<u64>,
+    /// The reply includes the consistency classes.
     pub wants_classes: bool,
 }
 

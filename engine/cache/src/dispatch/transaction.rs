@@ -1,11 +1,11 @@
 //! Transactions and WATCH: memory limits, registration of watched keys, and cleanup.
 
 use hashbrown::HashTable;
+use interface::CommandError;
 use item::Key;
 use protocol::Arg;
 
 use crate::dispatch::Cache;
-use crate::error::CommandError;
 use crate::session::{ClientIndex, Transaction, Watch, WatchedState};
 
 impl Cache {
@@ -103,7 +103,7 @@ pub(super) fn adopt(
 }
 
 /// Ends all watches of a client. True if none of the keys has changed.
-pub(crate) fn unwatch(cache: &mut Cache, client: ClientIndex) -> bool {
+pub fn unwatch(cache: &mut Cache, client: ClientIndex) -> bool {
     let (mut unchanged, mut elsewhere) = (true, Vec::new());
     for watch in take_watches(cache, client) {
         if cache.shards.holds_slot(watch.slot()) {
@@ -143,7 +143,7 @@ pub(super) fn reject_exec(cache: &mut Cache, client: ClientIndex, why: &str) -> 
 }
 
 /// Ends and returns a client's transaction, if it has one.
-pub(crate) fn take(cache: &mut Cache, client: ClientIndex) -> Option<Transaction> {
+pub fn take(cache: &mut Cache, client: ClientIndex) -> Option<Transaction> {
     let transaction = cache.clients.get_mut(client).take_transaction()?;
     cache.transaction_bytes -= transaction.held_bytes();
     Some(transaction)

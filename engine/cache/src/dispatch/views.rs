@@ -11,13 +11,13 @@
 use std::sync::Arc;
 
 use cluster::{Position, SLOT_COUNT, TermChange, View};
+use interface::CommandError;
+use interface::modes::cache_mode;
 use keyspace::{Busy, Shards};
 use protocol::Reply;
 
 use crate::cluster::{ClusterMember, ClusterState, Clustering, IncomingSlots};
 use crate::dispatch::{Cache, Effect, Event, JobState, blocking, pubsub, slots};
-use crate::error::CommandError;
-use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 use crate::stats::Incident;
 use crate::wait::{Wait, WaitReason};
@@ -180,7 +180,7 @@ fn may_have_unowned_keys(state: &ClusterState) -> bool {
 
 /// Makes requests for `slots` wait, and releases those for any other slot. Requires all shards, and no request in
 /// flight.
-pub(crate) fn hold_slots(cache: &mut Cache, slots: Vec<u16>) -> Result<(), CommandError> {
+pub fn hold_slots(cache: &mut Cache, slots: Vec<u16>) -> Result<(), CommandError> {
     let membership = cache.cluster.membership.as_ref().ok_or(CommandError::NO_CLUSTER)?;
     if slots.iter().any(|slot| membership.cluster_state.owns(*slot) && membership.is_closed(*slot)) {
         // This node cannot hand over a slot that its previous owner may still serve.
@@ -191,7 +191,7 @@ pub(crate) fn hold_slots(cache: &mut Cache, slots: Vec<u16>) -> Result<(), Comma
 }
 
 /// Prepares to import `slots` from a client; an empty list cancels the import. Requires all shards.
-pub(crate) fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64, slots: Vec<u16>) {
+pub fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64, slots: Vec<u16>) {
     cache.shards.remove_slots(&slots);
     let (client, mut cancelled) = (cache.clients.get(client).id(), Vec::new());
     let has_begun = !slots.is_empty();
@@ -212,7 +212,8 @@ pub(crate) fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64,
 /// Replies OK once this node has no slots, or with an error if its migrations have ended without that. They were
 /// requested at `began_us`.
 #[derive(Debug)]
-pub(crate) struct DrainWait {
+pub struct DrainWait {
+    /// When it began, in monotonic microseconds.
     pub began_us: u64,
 }
 
@@ -237,7 +238,7 @@ impl Event for DrainWait {
 
 /// Starts CLUSTER RESET. Requests for this node's slots wait from now on, since the reset would delete what they write.
 /// Requires all shards, and no request in flight.
-pub(crate) fn begin_reset(cache: &mut Cache) {
+pub fn begin_reset(cache: &mut Cache) {
     let Some(clustering) = cache.cluster.clustering() else { return };
     clustering.stats().is_resetting = true;
     change_state(cache, |state| state.held = state.slots().collect());
@@ -246,7 +247,8 @@ pub(crate) fn begin_reset(cache: &mut Cache) {
 
 /// Replies OK once the reset that was requested at `began_us` is complete.
 #[derive(Debug)]
-pub(crate) struct ResetWait {
+pub struct ResetWait {
+    /// When it began, in monotonic microseconds.
     pub began_us: u64,
 }
 

@@ -3,24 +3,25 @@
 //! As in memcached, a shorter result is padded with spaces to the old length. RESP's INCR rejects such a value.
 
 use bytes::Bytes;
+use interface::Found;
 use item::{Fields, INLINE_VALUE_BYTES_MAX};
 use l1::{Put, Value};
 use protocol::Reply;
 
 use super::{Failure, MemcacheCall};
-use crate::dispatch::{Dataset, Found};
-use crate::spec::memcache::{Verb, number};
+use crate::dispatch::Cache;
+use crate::verbs::{Verb, number};
 
 /// Digits of `u64::MAX`.
 const DIGITS_MAX: usize = 20;
 
-pub(super) fn change(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(super) fn change(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let key = call.key()?;
     let delta = call.word(2).and_then(number::unsigned);
     let delta = delta.ok_or(Failure::new("CLIENT_ERROR invalid numeric delta argument"))?;
     let is_incr = call.verb == Verb::Incr;
-    let counters = &mut dataset.memcache.counters;
-    let Ok(Some(item)) = dataset.shards.get(&key).string() else {
+    let counters = &mut cache.memcache.counters;
+    let Ok(Some(item)) = cache.dataset.shards.get(&key).string() else {
         *(if is_incr { &mut counters.incr_misses } else { &mut counters.decr_misses }) += 1;
         reply.memcache_line(b"NOT_FOUND");
         return Ok(());
@@ -40,10 +41,10 @@ pub(super) fn change(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut
         padded[..digits.len()].copy_from_slice(digits);
         Value::Inline(&padded[..length])
     } else if length <= INLINE_VALUE_BYTES_MAX {
-        dataset.scratch.clear();
-        dataset.scratch.extend_from_slice(digits);
-        dataset.scratch.resize(length, b' ');
-        Value::Inline(&dataset.scratch)
+        cache.dataset.scratch.clear();
+        cache.dataset.scratch.extend_from_slice(digits);
+        cache.dataset.scratch.resize(length, b' ');
+        Value::Inline(&cache.dataset.scratch)
     } else {
         // Do not pad a large value in the scratch buffer, which never shrinks: a RESP client may have stored hundreds
         // of MiB under this key.
@@ -53,7 +54,7 @@ pub(super) fn change(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut
         Value::Large(Bytes::from(whole))
     };
     let put = Put { value, fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    let stored = dataset.shards.rewrite(&key, put);
+    let stored = cache.dataset.shards.rewrite(&key, put);
     stored.map_err(|_| Failure::new("SERVER_ERROR out of memory"))?;
     reply.memcache_number(new);
     Ok(())

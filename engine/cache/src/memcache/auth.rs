@@ -5,7 +5,7 @@ use protocol::{Reply, Request};
 
 use crate::dispatch::{Cache, Outcome, access};
 use crate::session::ClientIndex;
-use crate::spec::memcache::Verb;
+use crate::verbs::Verb;
 
 /// Handles a request of an unauthenticated client.
 #[cold]

@@ -2,6 +2,7 @@
 //!
 //! Every response carries the item's CAS value, so these commands always assign one.
 
+use interface::value_of;
 use item::Fields;
 use l1::Put;
 use protocol::memcache::binary::{self, Header, Op, Status};
@@ -9,10 +10,9 @@ use protocol::{Arg, Reply, Request};
 
 use super::meta::write::{self, Step};
 use super::{Failure, MemcacheCall, VERSION, auth, keys, retrieve, store};
-use crate::commands::string::value_of;
-use crate::dispatch::{Cache, Dataset, Outcome, access};
+use crate::dispatch::{Cache, Outcome, access};
 use crate::session::ClientIndex;
-use crate::spec::memcache::number::Expiry;
+use crate::verbs::number::Expiry;
 
 /// With this expiry time, an increment or decrement creates no item.
 const MUST_EXIST: u32 = u32::MAX;
@@ -20,16 +20,16 @@ const MUST_EXIST: u32 = u32::MAX;
 /// Runs a command with a key.
 #[inline(never)]
 pub(super) fn run(
-    dataset: &mut Dataset,
+    cache: &mut Cache,
     header: Header,
     call: &MemcacheCall<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    let (op, key, request, now_ms) = (header.op(), call.key()?, Request::new(call.words), dataset.now.unix_ms);
+    let (op, key, request, now_ms) = (header.op(), call.key()?, Request::new(call.words), cache.now.unix_ms);
     let expiry = || Expiry::of_binary(request, now_ms);
     if matches!(op, Op::Get | Op::GetAndTouch | Op::Touch) {
         let name = if header.returns_key() { key.bytes } else { &[] };
-        let is_hit = retrieve::read_with_cas(dataset, &key, reply, |text, cas, reply| {
+        let is_hit = retrieve::read_with_cas(cache, &key, reply, |text, cas, reply| {
             let value =
                 if op == Op::Touch { Arg::new(&[]) } else { text.large.map_or(Arg::new(text.bytes), Arg::large) };
             reply.binary(header, Status::OK, cas, [&text.record.flags().to_be_bytes(), name], value);
@@ -40,27 +40,27 @@ pub(super) fn run(
             false => reply.binary(header, Status::NOT_FOUND, 0, [&[], name], Arg::new(&[])),
         }
         if op != Op::Get {
-            return retrieve::touch_if(dataset, &key, is_hit, expiry());
+            return retrieve::touch_if(cache, &key, is_hit, expiry());
         }
-        retrieve::count(dataset, &key, is_hit);
+        retrieve::count(cache, &key, is_hit);
         return Ok(());
     }
     let expected = binary::expected_cas(request);
     if op == Op::Delete {
         let differs =
-            expected.is_some() && dataset.shards.peek_stored(&key).is_some_and(|it| it.record.cas() != expected);
+            expected.is_some() && cache.shards.peek_stored(&key).is_some_and(|it| it.record.cas() != expected);
         if !differs {
-            return keys::delete(dataset, call, reply);
+            return keys::delete(cache, call, reply);
         }
         reply.binary_status(header, Status::EXISTS);
         return Ok(());
     }
-    let (cas, expires_at_ms) = (dataset.shards.next_cas(key.place.slot), expiry().at_ms(now_ms));
+    let (cas, expires_at_ms) = (cache.shards.next_cas(key.place.slot), expiry().at_ms(now_ms));
     if matches!(op, Op::Increment | Op::Decrement) {
         let [delta, initial] = binary::operands(request);
         let initial = (binary::exptime(request) != MUST_EXIST).then_some((initial, expires_at_ms));
         let step = Step { is_increment: op == Op::Increment, delta, initial, expected, cas: Some(cas), expiry: None };
-        match step.apply(dataset, &key)? {
+        match step.apply(cache, &key)? {
             Ok((number, _)) => reply.binary(header, Status::OK, cas, [&[], &[]], Arg::new(&number.to_be_bytes())),
             Err(code) => reply.binary_status(header, Status::of(code)),
         }
@@ -69,15 +69,16 @@ pub(super) fn run(
     let fields = Fields { flags: binary::flags(request), cas: Some(cas), ..Fields::until(expires_at_ms) };
     let put = Put { value: value_of(call.value.ok_or(Failure::LINE)?), fields };
     let code = match (op, expected) {
-        (Op::Append | Op::Prepend, _) => write::extend(dataset, &key, op == Op::Append, (expected, None), put)?.0,
-        (Op::Add, None) => write::replace(dataset, &key, b'E', (None, false), put)?,
-        (Op::Replace, None) => write::replace(dataset, &key, b'R', (None, false), put)?,
-        (Op::Set, _) => write::replace(dataset, &key, b'S', (expected, false), put)
-            .inspect_err(|_| write::discard(dataset, &key))?,
-        _ => write::replace(dataset, &key, b'S', (expected, false), put)?,
+        (Op::Append | Op::Prepend, _) => write::extend(cache, &key, op == Op::Append, (expected, None), put)?.0,
+        (Op::Add, None) => write::replace(cache, &key, b'E', (None, false), put)?,
+        (Op::Replace, None) => write::replace(cache, &key, b'R', (None, false), put)?,
+        (Op::Set, _) => {
+            write::replace(cache, &key, b'S', (expected, false), put).inspect_err(|_| write::discard(cache, &key))?
+        }
+        _ => write::replace(cache, &key, b'S', (expected, false), put)?,
     };
-    store::count(dataset, &key);
-    dataset.memcache.counters.items_stored += u64::from(code == b"HD");
+    store::count(cache, &key);
+    cache.memcache.counters.items_stored += u64::from(code == b"HD");
     match (code, op) {
         (b"HD", _) => reply.binary(header, Status::OK, cas, [&[], &[]], Arg::new(&[])),
         (b"NS", Op::Add) => reply.binary_status(header, Status::EXISTS),

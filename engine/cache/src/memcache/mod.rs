@@ -23,17 +23,18 @@ mod server;
 mod stats;
 mod store;
 
+use interface::Dataset;
+use interface::spec::Command;
 use item::{Key, KeyPlace, Keyspace};
 use protocol::memcache::binary::Header;
 use protocol::memcache::{Fault, KEY_BYTES_MAX, split_value};
 use protocol::{Arg, Mark, Reply, Request};
 
 use crate::acl::equivalent;
-use crate::dispatch::{Cache, Context, Dataset, LONG_REQUEST_MIN, Outcome, Prepared, access, hotkeys};
+use crate::dispatch::{Cache, Context, LONG_REQUEST_MIN, Outcome, Prepared, access, hotkeys};
 use crate::session::ClientIndex;
-use crate::spec::Command;
-use crate::spec::memcache::{BAD_LINE, DATABASE, DENIED, Meta, Verb, is_silent};
 use crate::stats::Incident;
+use crate::verbs::{BAD_LINE, DATABASE, DENIED, Meta, Verb, is_silent};
 
 /// The reported version: the release whose meta commands are implemented. Client libraries select commands by it.
 const VERSION: &str = "1.6.45";
@@ -276,7 +277,7 @@ fn run_keyless(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>
     // A renamed or disabled command must not be available under its memcached name.
     let renames = &cache.settings.rename_command;
     let is_hidden = equivalent(call.verb, call.words).is_some_and(|(command, _)| renames.hides(command))
-        || call.verb == Verb::FlushAll && renames.hides(Command::Flushall);
+        || call.verb == Verb::FlushAll && renames.hides(Command::FLUSHALL);
     let result = match call.verb {
         _ if is_hidden => Err(Failure::new(DENIED)),
         Verb::Quit => return Outcome::Close,

@@ -4,8 +4,8 @@ use protocol::{Protocol, Reply, Request};
 
 use super::{Failure, MemcacheCall, VERSION};
 use crate::dispatch::{Cache, Job, Outcome, views};
-use crate::spec::memcache::DATABASE;
-use crate::spec::memcache::number::{self, Expiry};
+use crate::verbs::DATABASE;
+use crate::verbs::number::{self, Expiry};
 
 /// The highest level that `verbosity` stores.
 const VERBOSITY_MAX: u64 = 3;

@@ -5,15 +5,15 @@
 
 use std::fmt::Display;
 
+use interface::time::Now;
 use protocol::Reply;
 
 use super::{Failure, MemcacheCall, VERSION};
 use crate::dispatch::{Cache, Job, Listing, Outcome};
 use crate::session::Session;
-use crate::spec::memcache::{DATABASE, number, stats_words};
 use crate::stats::detail::Detail;
 use crate::stats::{PINION_VERSION, Report};
-use crate::time::Now;
+use crate::verbs::{DATABASE, number, stats_words};
 
 /// Clients ask for one class after another, until one is refused.
 const SLAB_CLASSES: u64 = 64;
@@ -86,7 +86,7 @@ fn item_count(report: &Report) -> u64 {
 }
 
 fn stat(reply: &mut Reply<'_>, name: &str, value: impl Display) {
-    reply.memcache_stat(name, &crate::text::field::rest(value).to_string());
+    reply.memcache_stat(name, &interface::text::field::rest(value).to_string());
 }
 
 fn general(cache: &Cache, report: &Report, reply: &mut Reply<'_>) {

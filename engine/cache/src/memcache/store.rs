@@ -3,6 +3,7 @@
 //! A write drops the item's CAS value, and the next `gets` assigns a new one.
 
 use bytes::Bytes;
+use interface::{Found, value_of};
 use item::{Fields, INLINE_VALUE_BYTES_MAX, Key};
 use keyspace::Change;
 use l1::{Put, Value};
@@ -10,11 +11,10 @@ use protocol::{Arg, Reply};
 
 use super::meta::write;
 use super::{Failure, MemcacheCall};
-use crate::commands::string::value_of;
-use crate::dispatch::{Dataset, Found};
-use crate::spec::memcache::Verb;
-use crate::spec::memcache::number::{self, Expiry};
+use crate::dispatch::Cache;
 use crate::stats::detail::Event;
+use crate::verbs::Verb;
+use crate::verbs::number::{self, Expiry};
 
 /// The index of the CAS value among the words.
 const CAS_WORD: usize = 5;
@@ -52,17 +52,17 @@ impl<'a> Line<'a> {
 }
 
 #[inline]
-pub(super) fn set(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let line = Line::read(call, dataset.now.unix_ms)?;
-    put(dataset, call, &line)?;
+pub(super) fn set(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let line = Line::read(call, cache.now.unix_ms)?;
+    put(cache, call, &line)?;
     reply.memcache_line(b"STORED");
     Ok(())
 }
 
-pub(super) fn store_if(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let line = Line::read(call, dataset.now.unix_ms)?;
+pub(super) fn store_if(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let line = Line::read(call, cache.now.unix_ms)?;
     // As in memcached, a failed `add` counts as an access.
-    let found = dataset.shards.get(&line.key).map(|item| item.record.cas());
+    let found = cache.dataset.shards.get(&line.key).map(|item| item.record.cas());
     let answer: &[u8] = match (line.cas, found) {
         (Some(_), None) => b"NOT_FOUND",
         (Some(wanted), Some(cas)) if cas != Some(wanted) => b"EXISTS",
@@ -70,7 +70,7 @@ pub(super) fn store_if(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &m
         (None, found) if found.is_some() == (call.verb == Verb::Replace) => b"STORED",
         (None, _) => b"NOT_STORED",
     };
-    let counters = &mut dataset.memcache.counters;
+    let counters = &mut cache.memcache.counters;
     match (line.cas, answer) {
         (None, _) => {}
         (Some(_), b"NOT_FOUND") => counters.cas_misses += 1,
@@ -78,21 +78,21 @@ pub(super) fn store_if(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &m
         (Some(_), _) => counters.cas_hits += 1,
     }
     if answer == b"STORED" {
-        put(dataset, call, &line)?;
+        put(cache, call, &line)?;
     } else {
-        count(dataset, &line.key);
+        count(cache, &line.key);
     }
     reply.memcache_line(answer);
     Ok(())
 }
 
 /// append and prepend. The item keeps its flags and TTL.
-pub(super) fn extend(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let line = Line::read(call, dataset.now.unix_ms)?;
-    count(dataset, &line.key);
+pub(super) fn extend(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let line = Line::read(call, cache.now.unix_ms)?;
+    count(cache, &line.key);
     let key = line.key;
     let added = value(call);
-    let Ok(Some(item)) = dataset.shards.get(&key).string() else {
+    let Ok(Some(item)) = cache.dataset.shards.get(&key).string() else {
         reply.memcache_line(b"NOT_STORED");
         return Ok(());
     };
@@ -100,7 +100,7 @@ pub(super) fn extend(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut
     let (old, new) = (item.bytes, added.bytes());
     let (head, tail) = if call.verb == Verb::Append { (old, new) } else { (new, old) };
     let length = head.len() + tail.len();
-    if key.bytes.len() + length > dataset.settings.memcached_item_size_max as usize {
+    if key.bytes.len() + length > cache.dataset.settings.memcached_item_size_max as usize {
         reply.memcache_line(b"NOT_STORED");
         return Ok(());
     }
@@ -110,43 +110,43 @@ pub(super) fn extend(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut
         whole.extend_from_slice(tail);
         Value::Large(Bytes::from(whole))
     } else {
-        dataset.scratch.clear();
-        dataset.scratch.extend_from_slice(head);
-        dataset.scratch.extend_from_slice(tail);
-        Value::Inline(&dataset.scratch)
+        cache.dataset.scratch.clear();
+        cache.dataset.scratch.extend_from_slice(head);
+        cache.dataset.scratch.extend_from_slice(tail);
+        Value::Inline(&cache.dataset.scratch)
     };
     let put = Put { value, fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    let stored = dataset.shards.rewrite(&key, put);
+    let stored = cache.dataset.shards.rewrite(&key, put);
     stored.map_err(|_| Failure::OOM_STORING)?;
-    dataset.memcache.counters.items_stored += 1;
+    cache.memcache.counters.items_stored += 1;
     reply.memcache_line(b"STORED");
     Ok(())
 }
 
 /// Handles a value that could not be stored. `removes` the value that a `set` would have replaced, which is stale.
 #[cold]
-pub(super) fn too_large(dataset: &mut Dataset, line: &Line<'_>, removes: bool, failure: Failure) -> Failure {
-    let counters = &mut dataset.memcache.counters;
+pub(super) fn too_large(cache: &mut Cache, line: &Line<'_>, removes: bool, failure: Failure) -> Failure {
+    let counters = &mut cache.memcache.counters;
     match failure.line == Failure::TOO_LARGE.line {
         true => counters.stores_too_large += 1,
         false => counters.stores_out_of_memory += 1,
     }
     if removes {
-        write::discard(dataset, &line.key);
+        write::discard(cache, &line.key);
     }
     failure
 }
 
 /// Handles a data block that does not end in CRLF.
 #[cold]
-pub(super) fn bad_chunk(dataset: &mut Dataset, line: &Line<'_>) -> Failure {
-    count(dataset, &line.key);
+pub(super) fn bad_chunk(cache: &mut Cache, line: &Line<'_>) -> Failure {
+    count(cache, &line.key);
     Failure::new("CLIENT_ERROR bad data chunk")
 }
 
 /// Stores the request's value, or removes the key if the expiry time has passed.
 #[inline]
-fn put(dataset: &mut Dataset, call: &MemcacheCall<'_>, line: &Line<'_>) -> Result<(), Failure> {
+fn put(cache: &mut Cache, call: &MemcacheCall<'_>, line: &Line<'_>) -> Result<(), Failure> {
     let key = line.key;
     let put = |expires_at_ms| {
         let put =
@@ -158,19 +158,19 @@ fn put(dataset: &mut Dataset, call: &MemcacheCall<'_>, line: &Line<'_>) -> Resul
         Expiry::AtMs(at_ms) => put(Some(at_ms)),
         Expiry::Past => Change::Remove { key },
     };
-    if dataset.commit(change).is_err() {
-        return Err(too_large(dataset, line, call.replaces(), Failure::OOM_STORING));
+    if cache.commit(change).is_err() {
+        return Err(too_large(cache, line, call.replaces(), Failure::OOM_STORING));
     }
-    dataset.memcache.counters.items_stored += 1;
-    count(dataset, &key);
+    cache.memcache.counters.items_stored += 1;
+    count(cache, &key);
     Ok(())
 }
 
 #[inline]
-pub(super) fn count(dataset: &mut Dataset, key: &Key<'_>) {
-    dataset.memcache.counters.set_commands += 1;
-    if dataset.memcache.is_detailed {
-        dataset.memcache.detail.note(key.bytes, Event::Set);
+pub(super) fn count(cache: &mut Cache, key: &Key<'_>) {
+    cache.memcache.counters.set_commands += 1;
+    if cache.memcache.is_detailed {
+        cache.memcache.detail.note(key.bytes, Event::Set);
     }
 }
 

@@ -2,8 +2,7 @@
 
 use protocol::ArgBuffer;
 use protocol::memcache::{Assembler, FedState, Limits, Parsed, parse};
-
-use crate::rig::{Node, Rig, Written};
+use rig::{Node, Rig, Written};
 
 /// A rig with an additional memcached client.
 struct Text {
@@ -90,7 +89,7 @@ fn answer(node: &mut Node, input: &[u8], limits: &Limits) -> String {
             assembler.clear();
         }
     }
-    let wire = crate::rig::on_the_wire(&written.bytes, &written.splices);
+    let wire = rig::on_the_wire(&written.bytes, &written.splices);
     let text = String::from_utf8_lossy(&wire).replace("\r\n", "|");
     if closed { format!("{text} CLOSED") } else { text }
 }

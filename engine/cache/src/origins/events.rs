@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use cluster::Classes;
 use hashbrown::HashMap;
+use interface::CommandError;
+use interface::time::Now;
 use item::{KEY_BYTES_MAX, Tag};
 use protocol::Arg;
 
-use crate::error::CommandError;
 use crate::origins::heat::Heat;
 use crate::origins::{Flight, FlightId, Origins, Query, Source};
 use crate::session::{ClientIndex, Clients};
-use crate::spec::memcache;
-use crate::time::Now;
+use crate::verbs;
 
 /// How long a request waits for another client, which holds the key's lease, to supply the value, in microseconds. This
 /// also bounds how long a closed connection is kept for such a request's reply.
@@ -94,7 +94,7 @@ impl Mailbox {
 pub struct Flights {
     pub(crate) origins: Option<Arc<Origins>>,
     /// The templates as of `revision`. An index into them holds only until the next event is handled.
-    pub(crate) sources: Arc<[Arc<Source>]>,
+    pub sources: Arc<[Arc<Source>]>,
     /// For each template, the consistency classes of its home.
     pub(crate) home_classes: Vec<Classes>,
     pub(crate) revision: u64,
@@ -123,7 +123,7 @@ pub struct Flights {
 }
 
 /// The Redis database number in which keys are matched against origin templates.
-pub(crate) const DATABASE: usize = memcache::DATABASE;
+pub(crate) const DATABASE: usize = verbs::DATABASE;
 
 impl Flights {
     /// True if `Cache::poll_origins`, `Cache::origin_poll_us` and `send_queries` need to be called.

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use cluster::Classes;
+use interface::time::Now;
 use item::{Fill, Key};
 use keyspace::{Change, ItemCopy, Shards, TOMBSTONE_MS};
 use l1::{Put, Stored, Value};
 
 use crate::origins::{Count, Flight, Flights, LeaseHolder, Query, QueryState, Revision, Source, Write};
-use crate::time::Now;
 
 /// How long a failed query's error is returned for its key before the query is retried.
 const RETRY_MS: u64 = 100;

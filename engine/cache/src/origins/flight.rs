@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
+use interface::CommandError;
 use item::{Class, Fields, Fill, Key, KeyPlace, Keyspace, Marks, Tag};
 use keyspace::{ItemCopy, Type};
 use l1::Stored;
 
-use crate::error::CommandError;
 use crate::origins::{Dump, Mailbox, OriginEvent, Revision, Source};
 
 /// Identifies a flight while a core watches it.

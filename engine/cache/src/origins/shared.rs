@@ -74,7 +74,8 @@ pub struct Source {
     pub(crate) template: Template,
     /// The tags of its items. The first identifies the template itself.
     pub(crate) tags: Vec<Tag>,
-    pub(crate) database: Box<dyn Database>,
+    /// The link to the origin.
+    pub database: Box<dyn Database>,
     /// Warming was asked for since this server last became able to store items.
     pub(crate) is_warm: AtomicBool,
     /// Set for an edge, whose stamps are by slot.

@@ -140,7 +140,7 @@ pub struct Backups {
 
 impl Backups {
     /// Queues a request and returns the number of its job; `None` if too many are running.
-    pub(crate) fn submit(&mut self, request: BackupRequest) -> Option<u64> {
+    pub fn submit(&mut self, request: BackupRequest) -> Option<u64> {
         // Monitoring must not fill the queue while the bucket hangs.
         let is_check = request == BackupRequest::Check;
         if is_check && self.job(self.last_check).is_some_and(|job| job.outcome.is_none()) {

@@ -35,7 +35,7 @@ impl SaveState {
     }
 
     /// Requests a reload; `None` if reloads are disabled.
-    pub(crate) fn reload(&self) -> Option<Reload> {
+    pub fn reload(&self) -> Option<Reload> {
         let reload = Reload::default();
         self.lock_reloads().as_ref()?.send(reload.clone()).ok()?;
         self.notify();

@@ -17,9 +17,9 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Waker;
 
+use interface::config::SavePoint;
 use keyspace::{CORES_MAX, Shards};
 
-use crate::config::SavePoint;
 use crate::persistence::{AofMailbox, BackupScope, BackupSnapshot, Backups, Reload, ShutdownGate};
 
 /// A position in a replication stream: the replication ID and the offset.
@@ -173,7 +173,8 @@ impl SaveState {
         self.0.watcher.get_or_init(|| watcher);
     }
 
-    pub(crate) fn notify(&self) {
+    /// Wakes the threads that wait for a change of this state.
+    pub fn notify(&self) {
         self.0.watcher.get().into_iter().for_each(Waker::wake_by_ref);
     }
 
@@ -260,7 +261,7 @@ impl SaveState {
     }
 
     /// Cancels the running or scheduled save, and says which. Snapshots for anything else go on.
-    pub(crate) fn cancel(&self) -> Option<&'static str> {
+    pub fn cancel(&self) -> Option<&'static str> {
         let mut stats = self.lock();
         let is_plain =
             |it: &u64| stats.backup_of(*it).is_none() && stats.aside.as_ref().and_then(|it| it.number) != Some(*it);

@@ -32,7 +32,7 @@ impl ShutdownGate {
     }
 
     /// Aborts the shutdown. False if none is waiting.
-    pub(crate) fn abort(&self) -> bool {
+    pub fn abort(&self) -> bool {
         self.0.compare_exchange(WAITING, ABORTED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }

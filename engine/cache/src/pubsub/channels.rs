@@ -15,12 +15,12 @@
 //! Messages are not stored for absent subscribers; use streams for that.
 
 use bytes::Bytes;
+use interface::text::glob::{self, Case};
 use keyspace::{CoreId, Shards};
 
 use super::Lagging;
 use crate::pubsub::{Audience, MessageLedger, SubscriptionTable, TopicName};
 use crate::session::{ClientIndex, Clients, SubscriptionKind, mode};
-use crate::text::glob::{self, Case};
 
 /// The pub/sub state of one core.
 #[derive(Debug, Default)]
@@ -94,7 +94,7 @@ impl PubSub {
     }
 
     /// Ends all subscriptions of a client, without confirmations.
-    pub(crate) fn unsubscribe_all(&mut self, clients: &mut Clients, client: ClientIndex) {
+    pub fn unsubscribe_all(&mut self, clients: &mut Clients, client: ClientIndex) {
         let session = clients.get_mut(client);
         let subscriptions = std::mem::take(&mut session.subscriptions);
         session.set_mode(mode::SUBSCRIBED, false);
@@ -163,7 +163,7 @@ impl PubSub {
     }
 
     /// Number of names of one kind that have subscribers.
-    pub(crate) fn topic_count(&self, kind: SubscriptionKind) -> usize {
+    pub fn topic_count(&self, kind: SubscriptionKind) -> usize {
         self.table.topics(kind).len()
     }
 

@@ -12,14 +12,14 @@
 
 use std::fmt::Write;
 
+use interface::modes::{Modes, cache_mode};
+use interface::spec::Command;
+use interface::time::Now;
 use keyspace::{CoreId, CoreSet};
 use protocol::Request;
 
-use crate::modes::{Modes, cache_mode};
 use crate::session::{ClientIndex, Clients};
-use crate::spec::Command;
-use crate::stats::{Statistics, Timing, is_secret};
-use crate::time::Now;
+use crate::stats::{Statistics, Timing};
 
 /// The sustained rate limit.
 const LINES_PER_SECOND: u64 = 20_000;
@@ -169,7 +169,7 @@ impl Monitors {
                 let _ = write!(line, "... ({} more arguments)", request.len() - index);
                 break;
             }
-            if is_secret(command, request, index) {
+            if (command.spec().is_secret)(request, index) {
                 line.push_str("\"(redacted)\"");
             } else {
                 quote(line, arg.bytes());

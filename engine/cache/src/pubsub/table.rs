@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use hashbrown::HashTable;
+use interface::text::glob::{self, Case};
 use keyspace::{CoreId, Shards};
 use slab::Slab;
 
 use crate::session::{ClientIndex, Subscriber, SubscriptionKind};
-use crate::text::glob::{self, Case};
 
 /// The name of a channel, or a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

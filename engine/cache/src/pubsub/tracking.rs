@@ -26,7 +26,7 @@ use crate::session::{ClientIndex, ClientTracking, Clients, TrackingMode, mode};
 
 /// What the clients of a core track.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TrackedKeys {
+pub struct TrackedKeys {
     /// Keys that they read.
     reads: bool,
     /// Keys with these prefixes.
@@ -35,7 +35,7 @@ pub(crate) struct TrackedKeys {
 
 /// The client tracking state of one core.
 #[derive(Debug, Default)]
-pub(crate) struct TrackingState {
+pub struct TrackingState {
     /// Clients of this core with tracking on.
     clients: BTreeSet<ClientIndex>,
     /// Number of those clients that track the keys they read.
@@ -247,7 +247,7 @@ impl TrackingState {
 
 /// What a client has to drop from its cache.
 #[derive(Clone, Debug)]
-pub(crate) enum Invalidation {
+pub enum Invalidation {
     Keys(Vec<Bytes>),
     /// Everything.
     All,

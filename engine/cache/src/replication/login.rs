@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use interface::spec::Command;
+
 use crate::acl::{Acl, User};
-use crate::spec::Command;
 
 /// The user that a replica has logged in as.
 #[derive(Debug)]
@@ -28,7 +29,7 @@ impl ReplicaLogin {
         if self.is_killed.load(Ordering::Relaxed) {
             return Some("CLIENT KILL");
         }
-        let may_sync = |user: &User| [Command::Psync, Command::Sync].iter().any(|it| user.check(*it, &[], 0).is_ok());
+        let may_sync = |user: &User| [Command::PSYNC, Command::SYNC].iter().any(|it| user.check(*it, &[], 0).is_ok());
         match acl.users().get(self.user.name().as_bytes()).filter(|it| it.is_same(&self.user)) {
             _ if self.user.is_node() => None,
             Some(user) => (may_sync(&self.user) && !may_sync(user)).then_some("its user may no longer run PSYNC"),

@@ -52,7 +52,7 @@ impl Replication {
     }
 
     /// The handshake state of a client, created on first use.
-    pub(crate) fn pending_replica(&mut self, client: ClientIndex) -> &mut PendingReplica {
+    pub fn pending_replica(&mut self, client: ClientIndex) -> &mut PendingReplica {
         let known = self.pending_replicas.iter().position(|(other, _)| *other == client);
         let at = known.unwrap_or_else(|| {
             self.pending_replicas.push((client, PendingReplica::default()));
@@ -76,12 +76,12 @@ impl Replication {
     }
 
     /// Starts a failover. Writes must be paused on all cores.
-    pub(crate) fn fail_over(&mut self, failover: Failover) {
+    pub fn fail_over(&mut self, failover: Failover) {
         self.journal_events.push(JournalEvent::Failover(failover));
     }
 
     /// Starts a batch: the primary's next commands are queued until EXEC and then run in order; see `dispatch::apply`.
-    pub(crate) fn begin_batch(&mut self, clients: &mut Clients, client: ClientIndex) {
+    pub fn begin_batch(&mut self, clients: &mut Clients, client: ClientIndex) {
         self.apply_state.is_batch = clients.get_mut(client).begin_transaction();
     }
 

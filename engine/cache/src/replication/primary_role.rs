@@ -412,7 +412,7 @@ impl PrimaryRole {
     }
 
     /// Has the replicas of a user, or all, disconnected. Returns their number.
-    pub(crate) fn kill_replicas(&self, user: Option<&[u8]>) -> usize {
+    pub fn kill_replicas(&self, user: Option<&[u8]>) -> usize {
         let logins = self.0.logins.lock().unwrap_or_else(PoisonError::into_inner);
         logins.iter().filter_map(Weak::upgrade).filter(|login| login.kill(user)).count()
     }

@@ -26,15 +26,16 @@ use keyspace::{Busy, CoreSet};
 use protocol::{Piece, resp};
 use scripts::{Flag, Flags, Scope, Step, Vm, VmOptions, hex_of_sha1};
 
+use interface::CommandError;
+use interface::time::Now;
+
 pub(crate) use self::program::{KillOutcome, Program, Running, ScriptCaller, SlowProgram, SlowScript, key_count};
 pub(crate) use self::reach::Reach;
 use self::reach::Reaches;
 pub use self::script_cache::ScriptCache;
 pub(crate) use self::script_cache::{Digest, Library, Script};
-use crate::error::CommandError;
 use crate::session::ClientIndex;
 use crate::stats::{REDIS_VERSION, Timing};
-use crate::time::Now;
 
 /// The error for code that does not fit the script cache.
 pub(crate) const CACHE_FULL: CommandError =
@@ -44,7 +45,7 @@ pub(crate) const CACHE_FULL: CommandError =
 #[derive(Default)]
 pub struct Scripts {
     /// Shared by all cores.
-    pub(crate) script_cache: ScriptCache,
+    pub script_cache: ScriptCache,
     eval: Engine<Digest, Arc<Script>>,
     /// The compiled scripts that may be evicted from the script cache.
     evictable: Vec<(Digest, Arc<Script>)>,
@@ -58,7 +59,7 @@ pub struct Scripts {
     /// The client of the script that is about to start, if it is on another core.
     pub(crate) caller: Option<ScriptCaller>,
     /// The client of the last script from another core has connected to a TLS port.
-    pub(crate) is_caller_on_tls_port: bool,
+    pub is_caller_on_tls_port: bool,
     /// The script that has yielded, if any.
     pub(crate) slow: Option<Box<SlowScript>>,
     /// The replies of finished slow scripts. The next script may finish before a client has taken its reply.
@@ -70,9 +71,9 @@ pub struct Scripts {
     /// A command called by a script is running.
     pub(crate) is_calling: bool,
     /// While a resumed script runs, the time of its first command.
-    pub(crate) frozen_time: Option<crate::time::Now>,
+    pub frozen_time: Option<interface::time::Now>,
     /// Scripts may call `NOSCRIPT` commands; set by DEBUG.
-    pub(crate) may_run_all: bool,
+    pub may_run_all: bool,
     /// The seed of Lua's random numbers.
     seed: u64,
 }
@@ -339,7 +340,7 @@ impl Scripts {
     }
 
     /// Kills the slow script, unless it has written. As in Redis, the transaction around it then continues.
-    pub(crate) fn kill(&mut self, is_function: bool) -> KillOutcome {
+    pub fn kill(&mut self, is_function: bool) -> KillOutcome {
         let Some(slow) = &mut self.slow else { return KillOutcome::Idle };
         let Some(running) = slow.running.as_mut().filter(|running| !running.has_written) else {
             return KillOutcome::HasWritten;

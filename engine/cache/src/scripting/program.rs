@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use interface::CommandError;
+use interface::spec::Command;
+use interface::time::Now;
 use keyspace::{Busy, CoreSet, Group};
 use protocol::Request;
 use scripts::{Flag, Flags, Scope, Step, Vm};
 
 use crate::acl::User;
-use crate::error::CommandError;
 use crate::scripting::Digest;
 use crate::session::{ClientIndex, OwnedRequest};
-use crate::spec::Command;
-use crate::time::Now;
 
 /// A compiled script or function.
 #[derive(Clone, Debug)]
@@ -108,7 +108,7 @@ impl Running {
 
 /// The result of SCRIPT KILL or FUNCTION KILL on one core. The greatest value over all cores decides the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum KillOutcome {
+pub enum KillOutcome {
     /// No script is running.
     Idle,
     /// A function is running instead of a script, or vice versa.
@@ -169,7 +169,7 @@ pub(crate) struct ScriptCaller {
 
 /// Parses `numkeys`: how many of the arguments from the fourth on are keys.
 pub(crate) fn key_count(request: Request<'_>) -> Result<usize, CommandError> {
-    let count = crate::text::number::parse(request.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
+    let count = interface::text::number::parse(request.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
     let count = usize::try_from(count).map_err(|_| CommandError::text("ERR Number of keys can't be negative"))?;
     if count > request.len() - 3 {
         return Err(CommandError::text("ERR Number of keys can't be greater than number of args"));

@@ -3,11 +3,11 @@
 //! Nothing here compiles code, because a slow script may be using the Lua state.
 
 use hashbrown::{HashMap, HashSet};
+use interface::spec::Command;
 use protocol::Request;
 use scripts::{Flag, Flags};
 
 use super::{Digest, Scripts, flags_of};
-use crate::spec::Command;
 
 /// The most scripts that a core remembers. Beyond that, it starts over.
 const KNOWN_MAX: usize = 4096;
@@ -36,8 +36,8 @@ impl Scripts {
     /// The reach of the script or function that a request runs.
     pub(crate) fn reach(&mut self, command: Command, request: Request<'_>) -> Reach {
         let text = request.arg(1);
-        let is_function = matches!(command, Command::Fcall | Command::FcallRo);
-        let is_digest = matches!(command, Command::Evalsha | Command::EvalshaRo);
+        let is_function = matches!(command, Command::FCALL | Command::FCALL_RO);
+        let is_digest = matches!(command, Command::EVALSHA | Command::EVALSHA_RO);
         let is_declared = match (is_function, is_digest) {
             (true, _) => is_declared(self.function_flags(text)),
             (_, true) => Scripts::digest_of(text, true).is_some_and(|digest| self.is_script_declared(&digest)),

@@ -145,7 +145,7 @@ pub struct ScriptCache {
 
 /// Statistics for INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ScriptCacheStats {
+pub struct ScriptCacheStats {
     pub scripts: usize,
     pub script_bytes: usize,
     pub evicted: u64,
@@ -267,7 +267,7 @@ impl ScriptCache {
     }
 
     /// Statistics for INFO.
-    pub(crate) fn stats(&self) -> ScriptCacheStats {
+    pub fn stats(&self) -> ScriptCacheStats {
         let entries = self.entries();
         ScriptCacheStats {
             scripts: entries.scripts.len(),

@@ -9,6 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashTable};
+use interface::ClientIndex;
+use interface::spec::{Command, keys};
+use interface::time::Now;
 use item::Keyspace;
 use keyspace::{CoreId, DATABASE_COUNT};
 use protocol::{Arg, Version};
@@ -16,14 +19,8 @@ use slab::Slab;
 
 use super::activity::Activity;
 use crate::acl::User;
-use crate::session::{ClientTracking, OwnedRequest, Subscriptions, TrackingMode, Transaction, Watch};
-use crate::spec::{Command, StatsNeeded, keys};
-use crate::time::Now;
+use crate::session::{ClientTracking, OwnedRequest, StatsNeeded, Subscriptions, TrackingMode, Transaction, Watch};
 use crate::wait::Wait;
-
-/// A session's index in the table of clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ClientIndex(pub u32);
 
 /// The addresses of a connection.
 #[derive(Clone, Debug, Default)]
@@ -38,22 +35,16 @@ pub struct ClientOrigin {
     pub is_tls_port: bool,
 }
 
-impl ClientIndex {
-    /// A session without a connection. Requests from other cores and the commands of scripts run in it, on behalf of
-    /// their real clients.
-    pub(crate) const PROXY: ClientIndex = ClientIndex(0);
-}
-
 impl ClientOrigin {
     /// The local IP address; `None` for a unix socket or an unspecified address.
-    pub(crate) fn local_ip(&self) -> Option<String> {
+    pub fn local_ip(&self) -> Option<String> {
         let address: SocketAddr = self.local_address.parse().ok()?;
         let ip = address.ip().to_canonical();
         (!ip.is_unspecified()).then(|| ip.to_string())
     }
 
     /// True if the peer is on this host.
-    pub(crate) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
         self.address.starts_with('/') || self.address.parse().is_ok_and(is_loopback)
     }
@@ -81,8 +72,8 @@ pub struct BufferStats {
 }
 
 /// Flags that send a client's commands to the slow path. They share one word, so ordinary clients pay a single test.
-pub(crate) mod mode {
-    crate::modes::mode_bits! {
+pub mod mode {
+    interface::mode_bits! {
         /// The client has not authenticated.
         UNAUTHENTICATED = 0;
         /// Between MULTI and EXEC.
@@ -141,21 +132,21 @@ pub struct Session {
     /// Its pub/sub subscriptions.
     pub(crate) subscriptions: Subscriptions,
     /// Its CLIENT TRACKING options, if tracking is on.
-    pub(crate) tracking: Option<Box<ClientTracking>>,
+    pub tracking: Option<Box<ClientTracking>>,
     /// The client is another node of the cluster.
-    pub(crate) is_peer: bool,
+    pub is_peer: bool,
     /// The client is another node that forwards its own clients' requests, and this node may forward them once more.
-    pub(crate) may_relay: bool,
+    pub may_relay: bool,
     /// READONLY: the client accepts reads from a replica.
-    pub(crate) reads_replicas: bool,
+    pub reads_replicas: bool,
     /// A write has gone to another node since its last WAIT or WAITAOF.
     pub(crate) has_forwarded_write: bool,
     /// CLIENT NO-EVICT. Only reported, since clients are never evicted.
-    pub(crate) is_no_evict: bool,
+    pub is_no_evict: bool,
     /// Set while the client waits for a change of the users: whether the change closes its own connection.
     pub(crate) closes_after_acl_reply: Option<bool>,
     /// It has sent `CLIENT CAPA redirect`.
-    pub(crate) accepts_redirects: bool,
+    pub accepts_redirects: bool,
     /// Kept up to date by the server, for CLIENT LIST.
     pub buffers: BufferStats,
     /// The server's number for the connection.
@@ -164,7 +155,7 @@ pub struct Session {
 
 /// What a blocked client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BlockedOn {
+pub enum BlockedOn {
     /// The end of a pause.
     Pause,
     /// Acknowledgements, as in WAIT.
@@ -175,7 +166,7 @@ pub(crate) enum BlockedOn {
 
 /// Why a client was unblocked from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UnblockReason {
+pub enum UnblockReason {
     /// CLIENT UNBLOCK TIMEOUT.
     Timeout,
     /// CLIENT UNBLOCK ERROR.
@@ -208,7 +199,7 @@ impl Session {
 
     /// Its user, which is the default user until it authenticates.
     #[inline]
-    pub(crate) fn user(&self) -> &Arc<User> {
+    pub fn user(&self) -> &Arc<User> {
         &self.user
     }
 
@@ -226,12 +217,12 @@ impl Session {
 
     /// Bits of `mode`; usually 0.
     #[inline]
-    pub(crate) fn modes(&self) -> u32 {
+    pub fn modes(&self) -> u32 {
         self.modes
     }
 
     /// Sets or clears bits of `mode`.
-    pub(crate) fn set_mode(&mut self, bits: u32, on: bool) {
+    pub fn set_mode(&mut self, bits: u32, on: bool) {
         if on {
             self.modes |= bits;
         } else {
@@ -298,7 +289,7 @@ impl Session {
     }
 
     /// True for a RESP2 subscriber. It may run few commands, because it cannot distinguish messages from replies.
-    pub(crate) fn is_in_subscriber_mode(&self) -> bool {
+    pub fn is_in_subscriber_mode(&self) -> bool {
         self.modes & mode::SUBSCRIBED != 0 && self.version == Version::Resp2
     }
 
@@ -350,7 +341,8 @@ impl Session {
         self.last_command
     }
 
-    pub(crate) fn select(&mut self, database: usize) {
+    /// Selects a database.
+    pub fn select(&mut self, database: usize) {
         assert!(database < DATABASE_COUNT, "SELECT checks the index");
         self.database = database as u8;
     }
@@ -387,7 +379,7 @@ impl Session {
         transaction.flags |= flags;
         transaction.missing_flags |= !flags;
         transaction.shows = transaction.shows.or(StatsNeeded::by(command));
-        if command == Command::Select {
+        if command == Command::SELECT {
             transaction.database = keys::named_database(&Arg::new(request.arg(1))).or(transaction.database);
         }
         transaction.push(request);
@@ -415,7 +407,7 @@ impl Session {
 
     /// The flags of `command`; for EXEC, together with those of the queued commands.
     pub(crate) fn flags_of(&self, command: Command) -> u64 {
-        command.spec().flags | if command == Command::Exec { self.queued_flags() } else { 0 }
+        command.spec().flags | if command == Command::EXEC { self.queued_flags() } else { 0 }
     }
 
     /// The commands that EXEC would run.
@@ -456,7 +448,7 @@ impl Session {
 
     /// The fields that CLIENT LIST appends to its line while it waits. Some libraries reject unknown fields in CLIENT
     /// INFO.
-    pub(crate) fn wait_fields(&self, now: Now) -> String {
+    pub fn wait_fields(&self, now: Now) -> String {
         let Some((Wait { reason, holder, until_us, .. }, since_us)) = self.wait else { return String::new() };
         let holder = holder.map(|holder| format!(" wait-holder={holder}")).unwrap_or_default();
         let left = until_us.map(|us| format!(" wait-left-ms={}", us.saturating_sub(now.mono_us) / 1000));
@@ -489,7 +481,7 @@ let Session {
     }
 
     /// True if CLIENT UNBLOCK applies to it.
-    pub(crate) fn can_be_unblocked(&self) -> bool {
+    pub fn can_be_unblocked(&self) -> bool {
         matches!(self.waiting, Some(BlockedOn::Replicas | BlockedOn::Keys)) && self.was_unblocked.is_none()
     }
 
@@ -503,34 +495,39 @@ let Session {
         self.was_unblocked
     }
 
-    pub(crate) fn connected_us(&self) -> u64 {
+    /// When the client connected, in monotonic microseconds.
+    pub fn connected_us(&self) -> u64 {
         self.connected_us
     }
 
-    pub(crate) fn set_version(&mut self, version: Version) {
+    /// Switches between RESP2 and RESP3.
+    pub fn set_version(&mut self, version: Version) {
         self.version = version;
     }
 
-    pub(crate) fn set_name(&mut self, name: &str) {
+    /// For CLIENT SETNAME.
+    pub fn set_name(&mut self, name: &str) {
         self.name = name.into();
         self.activity.set(self.activity.get().named(&self.origin.address, name));
     }
 
     /// The name and version of the client's library.
-    pub(crate) fn library(&self) -> [&str; 2] {
+    pub fn library(&self) -> [&str; 2] {
         [&self.library_name, &self.library_version]
     }
 
-    pub(crate) fn set_library_name(&mut self, name: &str) {
+    /// For CLIENT SETINFO LIB-NAME.
+    pub fn set_library_name(&mut self, name: &str) {
         self.library_name = name.into();
     }
 
-    pub(crate) fn set_library_version(&mut self, version: &str) {
+    /// For CLIENT SETINFO LIB-VER.
+    pub fn set_library_version(&mut self, version: &str) {
         self.library_version = version.into();
     }
 
     /// The client's line in CLIENT LIST, with Redis's fields, without line end.
-    pub(crate) fn line(&self, now: Now) -> String {
+    pub fn line(&self, now: Now) -> String {
         let seconds_since = |us: u64| now.mono_us.saturating_sub(us) / 1_000_000;
         let BufferStats { query_bytes, query_free_bytes, output_bytes, output_values, output_value_bytes, .. } =
             self.buffers;
@@ -570,7 +567,7 @@ let Session {
     }
 
     /// The `flags` field of CLIENT LIST.
-    pub(crate) fn flags(&self) -> String {
+    pub fn flags(&self) -> String {
         let states = [
             (self.is_monitor, 'O'),
             (self.subscriptions.is_any(), 'P'),
@@ -590,12 +587,12 @@ let Session {
 
 /// A value in a line of CLIENT LIST.
 fn word(value: impl std::fmt::Display) -> impl std::fmt::Display {
-    crate::text::field::until(&[' '], value)
+    interface::text::field::until(&[' '], value)
 }
 
 /// All sessions of a core. The first is the proxy session, which has no connection.
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub struct Clients {
     sessions: Slab<Session>,
     by_id: HashMap<u64, ClientIndex>,
     /// The sessions that are not listed or counted, apart from the proxy.

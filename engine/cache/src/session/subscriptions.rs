@@ -2,7 +2,7 @@
 
 /// What a client can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SubscriptionKind {
+pub enum SubscriptionKind {
     /// A channel.
     Channel,
     /// All channels that match a pattern.
@@ -12,6 +12,7 @@ pub(crate) enum SubscriptionKind {
 }
 
 impl SubscriptionKind {
+    /// Every kind.
     pub const ALL: [SubscriptionKind; 3] =
         [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard];
 }
@@ -19,11 +20,12 @@ impl SubscriptionKind {
 /// A subscriber's index in the subscription table. It stays valid after a disconnect, until `SubscriptionTable::sweep`
 /// has removed all its subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subscriber(pub u32);
+pub struct Subscriber(pub u32);
 
 /// A summary of a client's subscriptions.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Subscriptions {
+pub struct Subscriptions {
+    /// How messages reach the client, once it has subscribed.
     pub subscriber: Option<Subscriber>,
     /// Number of subscriptions of each kind, indexed by `SubscriptionKind`.
     pub counts: [usize; 3],

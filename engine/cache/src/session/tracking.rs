@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// Which keys a client gets invalidations for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TrackingMode {
+pub enum TrackingMode {
     /// Keys that it has read.
     Default,
     /// Keys that it has read after CLIENT CACHING YES.
@@ -17,7 +17,8 @@ pub(crate) enum TrackingMode {
 
 /// The state of CLIENT CACHING, which applies to one command or one transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Caching {
+pub enum Caching {
+    /// No CLIENT CACHING applies.
     #[default]
     NotGiven,
     /// Applies to the next command.
@@ -28,7 +29,8 @@ pub(crate) enum Caching {
 
 /// The tracking options of one client.
 #[derive(Clone, Debug)]
-pub(crate) struct ClientTracking {
+pub struct ClientTracking {
+    /// Which reads are tracked.
     pub scope: TrackingMode,
     /// NOLOOP: no invalidations for its own changes.
     pub is_noloop: bool,
@@ -38,6 +40,7 @@ pub(crate) struct ClientTracking {
     pub is_redirect_broken: bool,
     /// The prefixes for BCAST.
     pub prefixes: Vec<Bytes>,
+    /// The state of CLIENT CACHING.
     pub caching: Caching,
 }
 

@@ -15,12 +15,11 @@ use std::sync::{Arc, OnceLock};
 use item::{Key, KeyPlace, Keyspace};
 use keyspace::Shards;
 
-use crate::session::OwnedRequest;
-use crate::spec::StatsNeeded;
+use crate::session::{OwnedRequest, StatsNeeded};
 
 /// A client's transaction between MULTI and EXEC.
 #[derive(Debug, Default)]
-pub(crate) struct Transaction {
+pub struct Transaction {
     /// The queued commands.
     pub queued: Vec<OwnedRequest>,
     /// A command could not be queued, so EXEC will fail.

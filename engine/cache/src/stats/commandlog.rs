@@ -10,12 +10,12 @@
 
 use std::collections::VecDeque;
 
+use interface::config::CacheSettings;
+use interface::spec::Command;
 use keyspace::CoreId;
 use protocol::Request;
 
-use crate::config::CacheSettings;
 use crate::session::Session;
-use crate::spec::Command;
 
 /// The maximum number of arguments of an entry, including the truncation note.
 const ARGS_MAX: usize = 32;
@@ -23,11 +23,11 @@ const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
 /// The core that keeps the log.
-pub(crate) const LOG_CORE: CoreId = CoreId(0);
+pub const LOG_CORE: CoreId = CoreId(0);
 
 /// The three logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LogKind {
+pub enum LogKind {
     /// By execution time in microseconds. SLOWLOG shows this one.
     Slow,
     /// By the bytes of the request.
@@ -37,6 +37,7 @@ pub(crate) enum LogKind {
 }
 
 impl LogKind {
+    /// Every kind, in the order of `Cache::command_logs`.
     pub const ALL: [LogKind; 3] = [LogKind::Slow, LogKind::LargeRequest, LogKind::LargeReply];
 
     /// The name in COMMANDLOG.
@@ -104,7 +105,7 @@ pub struct CommandLogEntry {
 
 /// One command log.
 #[derive(Debug, Default)]
-pub(crate) struct CommandLog {
+pub struct CommandLog {
     /// Newest first.
     entries: VecDeque<CommandLogEntry>,
     next_id: u64,
@@ -153,7 +154,7 @@ fn shown(command: Command, request: Request<'_>) -> Vec<Box<[u8]>> {
     let count = request.len();
     let kept = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
     let mut args: Vec<Box<[u8]>> = (0..kept)
-        .map(|index| match is_secret(command, request, index) {
+        .map(|index| match (command.spec().is_secret)(request, index) {
             true => REDACTED.into(),
             false => shortened(request.arg(index)),
         })
@@ -175,39 +176,12 @@ fn shortened(arg: &[u8]) -> Box<[u8]> {
 /// The replacement for a secret argument.
 pub(crate) const REDACTED: &[u8] = b"(redacted)";
 
-/// Settings whose values are secrets.
-const SECRET_SETTINGS: &[&str] = &[
-    "requirepass",
-    "masterauth",
-    "primaryauth",
-    "masteruser",
-    "user",
-    "primaryuser",
-    "tls-key-file-pass",
-    "tls-client-key-file-pass",
-    "bucket-secret-key",
-    "bucket-session-token",
-];
-
-/// Whether argument `index` must be hidden from other clients.
-pub(crate) fn is_secret(command: Command, request: Request<'_>, index: usize) -> bool {
-    let is = |at: usize, word: &str| request.arg(at).eq_ignore_ascii_case(word.as_bytes());
-    match command.name() {
-        "auth" => index > 0,
-        "migrate" => index > 6 && (is(index - 1, "auth") || is(index - 1, "auth2") || is(index - 2, "auth2")),
-        "acl|setuser" | "acl|getuser" | "acl|deluser" => index > 1,
-        "acl|dryrun" => index > 3 && ["auth", "hello", "acl", "config", "migrate"].iter().any(|name| is(3, name)),
-        "hello" => (1..=2).any(|back| index > back && is(index - back, "auth")),
-        "config|set" => index > 2 && index % 2 == 1 && SECRET_SETTINGS.iter().any(|name| is(index - 1, name)),
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::rig::words;
     use protocol::Arg;
+    use rig::words;
+
+    use super::*;
 
     fn check(line: &str, expected: &[&str]) {
         let words = words(line);

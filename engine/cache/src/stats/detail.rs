@@ -8,7 +8,7 @@ const PREFIXES_MAX: usize = 4096;
 
 /// An operation on a key.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Event {
+pub enum Event {
     Get { is_hit: bool },
     Set,
     Delete,
@@ -65,7 +65,7 @@ impl Detail {
     pub fn for_each_line(&self, mut each: impl FnMut(&[u8])) {
         for (prefix, Counts { gets, hits, sets, deletes }) in &self.prefixes {
             // A key of the binary protocol may have any bytes.
-            let prefix = crate::text::field::until(&[' '], String::from_utf8_lossy(prefix));
+            let prefix = interface::text::field::until(&[' '], String::from_utf8_lossy(prefix));
             each(format!("PREFIX {prefix} get {gets} hit {hits} set {sets} del {deletes}").as_bytes());
         }
     }

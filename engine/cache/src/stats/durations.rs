@@ -81,7 +81,7 @@ pub struct DurationCounts(Vec<([u32; 2], u64)>);
 
 impl DurationCounts {
     /// Adds another core's counts.
-    pub(crate) fn add(&mut self, other: &DurationCounts) {
+    pub fn add(&mut self, other: &DurationCounts) {
         let mut own = std::mem::take(&mut self.0).into_iter().peekable();
         for &(range, calls) in &other.0 {
             self.0.extend(std::iter::from_fn(|| own.next_if(|it| it.0 < range)));
@@ -91,12 +91,12 @@ impl DurationCounts {
     }
 
     /// The number of recorded calls.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.0.iter().map(|(_, calls)| calls).sum()
     }
 
     /// As `Durations::percentile_ns`.
-    pub(crate) fn percentile_ns(&self, percentile: f64) -> u64 {
+    pub fn percentile_ns(&self, percentile: f64) -> u64 {
         let (wanted, mut calls) = ((percentile / 100.0 * self.count() as f64).ceil() as u64, 0);
         let found = self.0.iter().find(|(_, more)| {
             calls += more;
@@ -107,7 +107,7 @@ impl DurationCounts {
 
     /// Cumulative counts for LATENCY HISTOGRAM, as (microseconds, calls), omitting buckets that add nothing. The edges
     /// match Redis's: the highest value that is equivalent to 1024 ns, 2048 ns and so on at two significant digits.
-    pub(crate) fn cumulative_us(&self) -> Vec<(u64, u64)> {
+    pub fn cumulative_us(&self) -> Vec<(u64, u64)> {
         const FIRST_EDGE_NS: u64 = 1024;
         const BUCKETS_PER_POWER: u64 = 128;
         let (mut found, mut calls) = (Vec::<(u64, u64)>::new(), 0);

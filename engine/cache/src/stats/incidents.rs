@@ -197,8 +197,9 @@ impl Incidents {
 
 #[cfg(test)]
 mod tests {
+    use rig::Rig;
+
     use super::*;
-    use crate::rig::Rig;
 
     #[test]
     fn all_is_in_discriminant_order() {

@@ -90,7 +90,7 @@ impl LateCommand {
 
 /// The late ticks since the last LATENCY RESET.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LateTicks {
+pub struct LateTicks {
     count: u64,
     times: CauseTimes,
     /// By name: the number of ticks, and the longest with its client's address.

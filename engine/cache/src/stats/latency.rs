@@ -13,7 +13,7 @@ pub(crate) const SAMPLES_MAX: usize = 160;
 
 /// An event that the monitor times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
+pub enum Event {
     /// A command that may be slow.
     Command,
     /// A command that is flagged as fast.
@@ -46,7 +46,7 @@ impl Event {
 
 /// The worst latency within one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// The second, as Unix time.
     pub unix_seconds: u64,
     /// The latency in milliseconds.
@@ -55,7 +55,7 @@ pub(crate) struct Sample {
 
 /// The samples of one event.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Series {
+pub struct Series {
     samples: VecDeque<Sample>,
     /// The worst latency since the last reset.
     pub ms_max: u64,
@@ -102,7 +102,7 @@ impl Series {
 
 /// The series of all events.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LatencyMonitor {
+pub struct LatencyMonitor {
     series: [Series; Event::ALL.len()],
     /// These are recorded whatever the threshold.
     pub late: LateTicks,

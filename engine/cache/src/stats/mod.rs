@@ -18,16 +18,15 @@ mod statistics;
 mod table;
 mod timing;
 
-pub(crate) use commandlog::{CommandLog, LOG_CORE, LogKind, is_secret};
+pub use commandlog::{CommandLog, LOG_CORE, LogKind};
 pub use commandlog::{CommandLogEntry, LoggedRequest};
-pub use durations::duration_bucket;
-pub use durations::{DURATION_BUCKETS, DurationBuckets, DurationCounts, Durations};
-pub(crate) use hot::{COUNT_MAX, HotKeys, Slots, TrackingOptions};
+pub use durations::{DURATION_BUCKETS, DurationBuckets, DurationCounts, Durations, duration_bucket};
+pub use hot::{COUNT_MAX, HotKeys, Slots, TrackingOptions};
 pub use hot::{Cost, HotAlert, HotKey, HotReport, ResourceUsage, TrackingReport};
 pub use incidents::{Incident, IncidentSummary, Incidents};
-pub(crate) use late::LateTicks;
+pub use late::LateTicks;
 pub use late::{Cause, CauseTimes, LATE_US, LateCommand};
-pub(crate) use latency::{Event, LatencyMonitor, Sample, Series};
+pub use latency::{Event, LatencyMonitor, Sample, Series};
 pub(crate) use memcache::MemcacheState;
 pub use published::PublishedStatus;
 pub(crate) use rates::Rates;
@@ -35,8 +34,8 @@ pub(crate) use report::HOT_RATES_MAX;
 pub use report::{BATCH_SIZES, CommandReport, CoreReport, DatabaseReport, KeyReport, Placement};
 pub use responses::ResponseTimes;
 pub use schema::ScalarMetric;
-pub(crate) use statistics::Statistics;
-pub(crate) use table::INFO_FIELDS;
+pub use statistics::Statistics;
+pub use table::INFO_FIELDS;
 pub use table::{
     CommandCounters, ConnectionCounters, DiskCounters, MemcacheCounters, PersistenceReport, ReplicationReport, Report,
     SCALAR_METRICS, ServerInfo, TickCounters,

@@ -1,11 +1,11 @@
 //! The parts of a `Report` that exist per core, database or command.
 
+use interface::spec::Command;
 use keyspace::{CoreId, LargeKey};
 
 use super::{CommandLogEntry, DurationBuckets, HotKey, Report};
 use crate::accounts::Account;
 use crate::session::{ClientGroup, WaitingClient};
-use crate::spec::Command;
 
 /// Buckets of the batch size histogram. Bucket `i` counts batches of at least 2^i and fewer than 2^(i+1) requests.
 pub const BATCH_SIZES: usize = 6;
@@ -123,7 +123,7 @@ pub struct CommandReport {
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::Rig;
+    use rig::Rig;
 
     /// A histogram's sum must cover exactly the calls in its buckets.
     #[test]

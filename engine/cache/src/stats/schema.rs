@@ -3,7 +3,7 @@
 use super::Report;
 
 /// An entry of the table that INFO prints.
-pub(crate) struct InfoField {
+pub struct InfoField {
     /// The section's name, in lower case.
     pub section: &'static str,
     pub name: &'static str,
@@ -68,7 +68,7 @@ macro_rules! define_stats {
         )+
 
         /// The INFO fields of the table.
-        pub(crate) const INFO_FIELDS: &[InfoField] = &[$($($(InfoField {
+        pub const INFO_FIELDS: &[InfoField] = &[$($($(InfoField {
             section: $section,
             name: $info,
             value: |report| {

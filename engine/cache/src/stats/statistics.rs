@@ -5,7 +5,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::spec::{COMMAND_COUNT, Command};
+use interface::spec::{COMMANDS_MAX, Command};
+
 use crate::stats::durations::duration_bucket;
 use crate::stats::{CommandCounters, Durations};
 
@@ -19,20 +20,21 @@ const INFO_DELIMITERS: [char; 4] = ['#', ':', ',', '='];
 
 /// The statistics of one core. The arrays are indexed by command.
 #[derive(Debug)]
-pub(crate) struct Statistics {
+pub struct Statistics {
+    /// The counters that do not belong to one command.
     pub counters: CommandCounters,
     /// Calls, including failed ones.
-    pub calls: [u64; COMMAND_COUNT],
+    pub calls: [u64; COMMANDS_MAX],
     /// Total execution time in nanoseconds.
-    pub spent_ns: [u64; COMMAND_COUNT],
+    pub spent_ns: [u64; COMMANDS_MAX],
     /// Latency histograms; `None` for a command that was never called while `latency-tracking` was on.
-    pub durations: [Option<Box<Durations>>; COMMAND_COUNT],
+    pub durations: [Option<Box<Durations>>; COMMANDS_MAX],
     /// The part of `spent_ns` that is missing from `durations` because `latency-tracking` was off.
-    pub untracked_ns: [u64; COMMAND_COUNT],
+    pub untracked_ns: [u64; COMMANDS_MAX],
     /// Calls rejected before execution.
-    pub rejected: [u64; COMMAND_COUNT],
+    pub rejected: [u64; COMMANDS_MAX],
     /// Calls that failed during execution.
-    pub failed: [u64; COMMAND_COUNT],
+    pub failed: [u64; COMMANDS_MAX],
     /// Error replies by code.
     pub errors: BTreeMap<String, u64>,
 }
@@ -41,12 +43,12 @@ impl Default for Statistics {
     fn default() -> Self {
         Statistics {
             counters: CommandCounters::default(),
-            calls: [0; COMMAND_COUNT],
-            spent_ns: [0; COMMAND_COUNT],
+            calls: [0; COMMANDS_MAX],
+            spent_ns: [0; COMMANDS_MAX],
             durations: std::array::from_fn(|_| None),
-            untracked_ns: [0; COMMAND_COUNT],
-            rejected: [0; COMMAND_COUNT],
-            failed: [0; COMMAND_COUNT],
+            untracked_ns: [0; COMMANDS_MAX],
+            rejected: [0; COMMANDS_MAX],
+            failed: [0; COMMANDS_MAX],
             errors: BTreeMap::new(),
         }
     }
@@ -66,7 +68,7 @@ impl Statistics {
     /// Total execution time over both protocols, in nanoseconds. EXEC is excluded, since its commands are already
     /// counted.
     pub fn commands_ns(&self) -> u64 {
-        self.spent_ns.iter().sum::<u64>() - self.spent_ns[Command::Exec.index()] + self.counters.memcache_spent_ns
+        self.spent_ns.iter().sum::<u64>() - self.spent_ns[Command::EXEC.index()] + self.counters.memcache_spent_ns
     }
 
     /// Records `calls` calls that took `ns_each` each, plus a remainder of `left_ns` in total. The histogram is updated

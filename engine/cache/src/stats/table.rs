@@ -11,6 +11,7 @@
 //! ends in `_total`, and a field ending in `_us` or `_ns` is exported in seconds. Derived and labelled values are not
 //! declared here, but where INFO and the metrics are rendered.
 
+use interface::spec::Command;
 use keyspace::TierReport;
 use l1::{LagHistogram, Usage};
 
@@ -21,7 +22,6 @@ use super::{
     Placement, ResponseTimes,
 };
 use crate::accounts::AccountBytes;
-use crate::spec::Command;
 use crate::wait::WaitReason;
 
 define_stats! {

@@ -20,9 +20,10 @@
 
 use std::time::Duration;
 
-use crate::config::CacheSettings;
+use interface::config::CacheSettings;
+use interface::spec::{COMMANDS_MAX, Command};
+
 use crate::session::ClientIndex;
-use crate::spec::{COMMAND_COUNT, Command};
 use crate::stats::LateCommand;
 
 /// A monotonic clock in nanoseconds, with an arbitrary origin.
@@ -36,7 +37,7 @@ pub(crate) const PRECISE_FOR_US: u64 = 1_000_000;
 pub(crate) const PRECISE_EVERY_US: u64 = 30_000_000;
 
 /// The state of the current timing span.
-pub(crate) struct Timing {
+pub struct Timing {
     pub stopwatch: Stopwatch,
     /// Total time of requested sleeps (DEBUG SLEEP), which `read` adds to the clock.
     pub slept_ns: u64,
@@ -45,9 +46,9 @@ pub(crate) struct Timing {
     /// Whether untimed work has run since `since_ns`. If so, the next timed command cannot use that as its start time.
     pub has_gap: bool,
     /// Calls in the current span, by command.
-    pub counts: [u32; COMMAND_COUNT],
+    pub counts: [u32; COMMANDS_MAX],
     /// The first `seen_count` entries are the commands with a non-zero count.
-    pub seen: [Command; COMMAND_COUNT],
+    pub seen: [Command; COMMANDS_MAX],
     pub seen_count: usize,
     /// memcached requests in the current span.
     pub others: u32,
@@ -72,8 +73,8 @@ impl Timing {
             slept_ns: 0,
             since_ns: 0,
             has_gap: false,
-            counts: [0; COMMAND_COUNT],
-            seen: [Command::Get; COMMAND_COUNT],
+            counts: [0; COMMANDS_MAX],
+            seen: [Command::GET; COMMANDS_MAX],
             seen_count: 0,
             others: 0,
             is_precise: false,

@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 
 use keyspace::Random;
-
-use crate::rig::Rig;
+use rig::Rig;
 
 #[test]
 fn a_key_lives_exactly_until_its_tag_or_prefix_is_invalidated() {

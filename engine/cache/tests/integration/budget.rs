@@ -1,8 +1,7 @@
 //! One memory budget: what fits does not depend on the number of cores.
 
 use cache::{Cache, CoreId};
-
-use crate::rig::Rig;
+use rig::Rig;
 
 const MEMORY_BYTES: u64 = 128 << 20;
 /// Values of this size keep the number of commands small.

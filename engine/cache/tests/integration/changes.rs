@@ -4,8 +4,7 @@
 use std::sync::{Arc, Mutex};
 
 use cache::{Change, Event};
-
-use crate::rig::Rig;
+use rig::Rig;
 
 /// The events since the last `take`: client, group, and name with key.
 #[derive(Clone, Default)]

@@ -1,8 +1,7 @@
 //! Three cores give the same replies as one, for any sequence of commands.
 
 use cache::{CoreId, Now, Shards};
-
-use crate::rig::{Node, Rig};
+use rig::{Node, Rig};
 
 const CLIENTS: u64 = 4;
 const STEPS: usize = 400;

@@ -1,6 +1,6 @@
 //! With full memory, writes fail or evict, and existing values stay intact.
 
-use crate::rig::Rig;
+use rig::Rig;
 
 const OUT_OF_MEMORY: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 

@@ -1,8 +1,7 @@
 //! Queues, scripts and transactions on a full server: operations finish, consumers drain, and nothing vanishes.
 
 use cache::Incident;
-
-use crate::rig::Rig;
+use rig::Rig;
 
 const OUT_OF_MEMORY: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use cache::{Cache, CoreId, DEMOTION_MARK, WRAPPED_PREFIX};
+use rig::{Node, Rig};
 
 use crate::cores::Random;
-use crate::rig::{Node, Rig};
 
 const SEEDS: u64 = 16;
 const STEPS: usize = 1500;

@@ -9,8 +9,7 @@ use cache::{
 };
 use protocol::memcache::{Limits, Parsed, parse};
 use protocol::{Arg, Reply, Request, Version};
-
-use crate::rig::{START_MS, on_the_wire, render, words};
+use rig::{START_MS, on_the_wire, render, words};
 
 const CORES: usize = 2;
 const MEMORY_BYTES: u64 = 32 << 20;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-
-use crate::rig::{Rig, START_MS};
+use rig::{Rig, START_MS};
 
 /// What a key holds in the model.
 #[derive(Clone, Debug)]

@@ -5,9 +5,9 @@ use std::sync::{Arc, mpsc};
 
 use cache::{CoreId, Database, Fetched, Origins, Query, Row, RowValue, SlowQuery, Source, Template, Writes};
 use keyspace::Random;
+use rig::{Rig, START_MS, Written, words};
 
 use crate::journal::set_stream_full;
-use crate::rig::{Rig, START_MS, Written, words};
 
 const KEYS: usize = 3;
 

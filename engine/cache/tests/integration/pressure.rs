@@ -1,9 +1,8 @@
 //! Memory pressure: floods of TTLs, commands with little free memory, and lowered limits.
 
 use cache::Now;
-
-use crate::rig::disk::Disk;
-use crate::rig::{Rig, START_MS};
+use rig::disk::Disk;
+use rig::{Rig, START_MS};
 
 const OUT_OF_MEMORY: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 

@@ -2,10 +2,10 @@
 
 use cache::rdb::{Encoder, FileEntry, FileParser, Options};
 use cache::{Cache, CoreId};
+use rig::Rig;
 
 use crate::cores::Random;
 use crate::journal::{Pair, any_command, contents, key, set_stream_full};
-use crate::rig::Rig;
 
 const SEEDS: u64 = 8;
 const STEPS: usize = 1500;

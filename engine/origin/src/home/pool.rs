@@ -80,7 +80,7 @@ fn finish(home: &Home, queue: &mut Queue, batch: &Batch, result: Result<Answer, 
     let context = home.context();
     match result {
         Ok(answer) => {
-            context.record(batch, took);
+            batch.record(context, took);
             context.count(|stats| stats.rows += u64::from(matches!(answer.row, Ok(Some(_)))));
             queue.finish(&batch.members[0]).into_iter().for_each(|request| request.answer(|_| answer.clone()));
         }

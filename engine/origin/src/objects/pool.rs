@@ -188,7 +188,7 @@ impl Pool {
             self.filter.lock().note_write(&name, written != Some(Ok(())) && write.is_sent.load(Relaxed));
         }
         self.judge(&result, written.clone().and_then(Result::err));
-        context.record(&batch, took);
+        batch.record(context, took);
         match result {
             Ok(Done { mut row, has_deleted }) => {
                 context.count(|stats| {

@@ -213,7 +213,7 @@ impl Pool {
             }
             Ok(_) | Err(_) => self.breaker.note_success(self.origin.context()),
         }
-        self.origin.context().record(&batch, took);
+        batch.record(self.origin.context(), took);
         match outcome {
             Ok(Outcome::Read { rows, from_standby }) => self.answer(&origin, &batch, rows, &from_standby),
             Ok(Outcome::Split(cause)) => {

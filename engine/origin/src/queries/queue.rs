@@ -11,14 +11,19 @@
 //!   still be running.
 //! - A batch never grows once it is taken, so no request gets a result from before its arrival.
 
-use super::inbox::{PendingWrite, Request};
-use crate::state::Context;
-use crate::{Revision, Stats};
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
+
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use tokio::time::Instant;
+
+use super::inbox::{PendingWrite, Request};
+use crate::state::Context;
+use crate::{Revision, SlowQuery, Stats};
+
+const SLOW_KEY_BYTES_MAX: usize = 256;
 
 pub(super) const BATCH_KEYS_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -43,6 +48,22 @@ pub(crate) struct Batch {
     pub key_count: usize,
     pub is_write: bool,
     pub queue_us: u64,
+}
+
+impl Batch {
+    /// Adds it, once it has ended, to the stats and the slow log.
+    pub fn record(&self, context: Context<'_>, took: Duration) {
+        let Some(key) = self.members.first().map(|member| &member.keys[0]) else { return };
+        context.count(|stats| stats.queue_us += self.queue_us);
+        let query = SlowQuery {
+            at_ms: crate::unix_ms(),
+            took_us: took.as_micros() as u64,
+            key_count: self.key_count,
+            first_key: key[..key.len().min(SLOW_KEY_BYTES_MAX)].to_vec(),
+            is_write: self.is_write,
+        };
+        context.shared.recorder.record(query, took >= context.template.slow);
+    }
 }
 
 /// A request in a batch.

@@ -6,6 +6,7 @@ use cache::Users;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
+    families::register();
     for has_all_channels in [false, true] {
         match Users::parse(text, has_all_channels) {
             Ok(users) => assert_eq!(Users::parse(&users.lines().join("\n"), !has_all_channels), Ok(users)),

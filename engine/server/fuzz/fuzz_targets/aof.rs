@@ -9,6 +9,7 @@ use durability::persistence::aof::{Manifest, Replay};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
+    families::register();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = Manifest::new(directory.path().to_owned(), "aof").path();
     fs::write(&path, input).expect("the disk has space");

@@ -25,6 +25,7 @@ fn values(input: &[u8], is_chunked: bool) -> Vec<Vec<u8>> {
 }
 
 fuzz_target!(|input: &[u8]| {
+    families::register();
     let _ = (rdb::read(input, NOW_MS), rdb::read_libraries(input), rdb::strip_footer(input));
     for (whole, chunked) in values(input, false).iter().zip(values(input, true)) {
         let _ = rdb::is_empty_collection(whole);

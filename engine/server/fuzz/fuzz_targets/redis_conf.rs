@@ -10,6 +10,7 @@ use std::path::Path;
 const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
 fuzz_target!(|input: &[u8]| {
+    families::register();
     let read = |path: &Path| match path.to_str() {
         Some("redis.conf") => Ok(input.to_vec()),
         _ => Ok(b"user default on >included ~* +@all\nport 7000".to_vec()),

@@ -8,6 +8,7 @@ use durability::replication::replica::{Outbox, Position, Progress, Splitter, par
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
+    families::register();
     let _ = parse_psync_reply(&String::from_utf8_lossy(input));
     for (core_count, is_split) in [(1, false), (2, false), (2, true)] {
         let (position, mut command) = (Position::default(), RawCommand::default());

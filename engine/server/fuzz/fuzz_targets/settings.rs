@@ -16,6 +16,7 @@ use std::path::Path;
 const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
 fuzz_target!(|input: &str| {
+    families::register();
     let (file, changes) = input.split_once("\n%\n").unwrap_or((input, ""));
     let Some(loaded) = load(file) else { return };
     assert_eq!(settings::rewritten(file, &loaded.requested).as_deref(), Ok(file), "the file holds, and was changed");

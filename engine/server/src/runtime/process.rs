@@ -45,6 +45,7 @@ impl From<String> for Failure {
 /// The server could not start, or had to stop.
 pub fn main() -> Result<(), Failure> {
     umask::restrict();
+    families::register();
     let (signals, started_ms) = (Signals::install()?, environment::Environment::default().unix_ms());
     let args: Vec<_> = std::env::args_os().collect();
     // This needs nothing from the host, not even /proc.

@@ -35,7 +35,7 @@ fn documented_constants() -> Fields {
 
 /// The entries `"name": literal,` in the code that prints INFO.
 fn literals_in_source() -> Fields {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cache/src/commands/server/info");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../admin/src/server/info");
     let files = fs::read_dir(&directory).expect("the sources are there").map(|file| file.expect("readable").path());
     let read = |path: PathBuf| fs::read_to_string(path).expect("readable");
     let source: String = files.chain([directory.with_extension("rs")]).map(read).collect();

@@ -79,3 +79,6 @@ mod steps;
 mod tls;
 mod unauthenticated;
 mod waits;
+
+// Registers the commands, which settings may name.
+use rig as _;

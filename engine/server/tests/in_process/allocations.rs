@@ -28,6 +28,7 @@ impl<R: Ring> Fixture<R> {
     }
 
     fn with_protocol(protocol: Protocol, ring: R) -> Fixture<R> {
+        families::register();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("sock");
         let listener = UnixListener::bind(&path).expect("a writable directory");

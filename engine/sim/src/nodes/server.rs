@@ -98,6 +98,7 @@ impl Server {
     /// # Errors
     /// The files cannot be read.
     pub fn start(settings: &Settings, now: Now) -> Result<Server, String> {
+        families::register();
         let loaded =
             LoadedSettings { settings: settings.clone(), requested: settings.clone(), ..LoadedSettings::default() };
         let facts = settings::HostLimits { memory_bytes: 1 << 30, clients_max: 1000, cpus: 256 };

@@ -45,6 +45,7 @@ pub struct Host {
 
 /// Like `cores`, on another host.
 pub fn cores_on(host: Host, ports: Vec<MeshPort>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
+    families::register();
     let core_count = ports.len();
     let maxmemory = host.memory_bytes_per_core * core_count as u64;
     let (loads, loan_table, memory_budget) =

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::file_cycles::aliases;
 use super::imports::uses;
 use crate::{Finding, Tree};
 
 /// The crates to which this rule applies.
-const LAYERED: &[&str] = &["engine/keyspace", "engine/cache", "engine/reactor", "engine/durability", "engine/server"];
+const LAYERED: &[&str] =
+    &["engine/keyspace", "engine/interface", "engine/cache", "engine/reactor", "engine/durability", "engine/server"];
 
 /// Finds the imports that are part of a cycle.
 pub fn cycles(tree: &Tree) -> Vec<Finding> {
@@ -18,8 +20,13 @@ fn cycles_of(tree: &Tree, root: &str) -> Vec<Finding> {
     let mut imports: BTreeMap<&str, BTreeMap<&str, (&str, usize)>> = BTreeMap::new();
     let files = || tree.rust.iter().filter_map(|file| Some((file, module_of(file.path.strip_prefix(root)?)?)));
     let modules: BTreeSet<&str> = files().map(|(_, module)| module).collect();
+    let crate_root = tree.rust.iter().find(|file| file.path == format!("{root}lib.rs"));
+    let aliases = crate_root.map(|file| aliases(file, &vec![String::new()], true)).unwrap_or_default();
+    // A name that the crate root imports stands for the module that it comes from.
+    let resolve = |name| aliases.get(name).and_then(|path| path.get(1)).map_or(name, String::as_str);
     for (file, module) in files() {
         let used = uses(file, "crate").into_iter().filter(|(_, line)| !file.is_test_at(*line));
+        let used = used.map(|(name, line)| (resolve(name), line));
         for (other, line) in used.filter(|(other, _)| *other != module && modules.contains(other)) {
             imports.entry(module).or_default().entry(other).or_insert((&file.path, line));
         }
@@ -73,6 +80,15 @@ mod tests {
             &[low, middle, high, circle],
             &found.map(|place| format!("engine/cache/src/{place}")).each_ref().map(|place| &**place),
         );
+    }
+
+    #[test]
+    fn a_cycle_through_the_crate_root_is_found() {
+        let (low, high) = (("low.rs", "use crate::TABLE;"), ("high.rs", "use crate::low::Low;"));
+        check(&[low, high, ("lib.rs", "pub use other::TABLE;")], &[]);
+        for root in ["use high::TABLE;", "pub use self::high::{A, B as TABLE};"] {
+            check(&[low, high, ("lib.rs", root)], &["engine/cache/src/high.rs:1", "engine/cache/src/low.rs:1"]);
+        }
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Bounds the number of files in an import cycle.
 //!
-//! A file imports the deepest module that each of its `use` paths names.
+//! A file imports the deepest module that each of its `use` paths names. A name that a module or the crate root only
+//! re-exports stands for the file that defines it.
 //!
-//! Absent on purpose: re-exports, and the imports of a file from the modules that contain it. Those are how the files
-//! of a directory share their main type.
+//! Absent on purpose: the imports of a file from the directories that contain it. Those are how the files of a
+//! directory share their main type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,8 @@ use syn::{Item, UseTree, Visibility};
 use crate::{Finding, RustFile, Tree};
 
 const FILES_MAX: usize = 10;
+/// A name is followed through at most this many modules.
+const RE_EXPORTS_MAX: usize = 8;
 
 /// The directory of a crate, followed by the path of a module in it.
 type Module = Vec<String>;
@@ -53,7 +56,9 @@ fn imports_of<'t>(module: &Module, files: &BTreeMap<Module, &'t RustFile>) -> Ve
     let mut paths = Vec::new();
     for item in &files[module].syntax.items {
         match item {
-            Item::Use(item) if matches!(item.vis, Visibility::Inherited) => expand(&item.tree, module, &mut paths),
+            Item::Use(item) if matches!(item.vis, Visibility::Inherited) => {
+                expand(&item.tree, module, &mut |_, path| paths.push(path));
+            }
             _ => {}
         }
     }
@@ -61,18 +66,44 @@ fn imports_of<'t>(module: &Module, files: &BTreeMap<Module, &'t RustFile>) -> Ve
     let tokens =
         files[module].tokens.windows(3).filter(|it| it[2].text == "::" && !matches!(&*it[0].text, "::" | "use"));
     paths.extend(tokens.map(|it| join(module, &it[1].text)));
-    let found =
-        paths.iter().filter_map(|path| (1..=path.len()).rev().find_map(|len| files.get_key_value(&path[..len])));
-    found.filter(|(other, _)| !module.starts_with(other)).map(|(_, file)| &*file.path).collect()
+    paths.into_iter().filter_map(|path| file_of(path, module, files)).collect()
 }
 
-fn expand(tree: &UseTree, base: &Module, paths: &mut Vec<Module>) {
+/// The file that defines what `path` names. `None` if that is in another crate, or contains `importer`.
+fn file_of<'t>(mut path: Module, importer: &Module, files: &BTreeMap<Module, &'t RustFile>) -> Option<&'t str> {
+    for _ in 0..RE_EXPORTS_MAX {
+        let (module, file) = (1..=path.len()).rev().find_map(|len| files.get_key_value(&path[..len]))?;
+        let (contains_importer, is_root) = (importer.starts_with(module), module.len() == 1);
+        match path.get(module.len()).and_then(|name| aliases(file, module, is_root).remove(name)) {
+            Some(original) if is_root || !contains_importer => path = original,
+            Some(_) | None => return (!contains_importer).then_some(&file.path),
+        }
+    }
+    None
+}
+
+/// The names that the `use` items of a module's file give, each with its path. The crate root's private
+/// ones count too, since every module can name them.
+pub fn aliases(file: &RustFile, module: &Module, is_root: bool) -> BTreeMap<String, Module> {
+    let mut aliases = BTreeMap::new();
+    for item in &file.syntax.items {
+        if let Item::Use(item) = item
+            && (is_root || !matches!(item.vis, Visibility::Inherited))
+        {
+            expand(&item.tree, module, &mut |name, path| _ = aliases.insert(name, path));
+        }
+    }
+    aliases
+}
+
+/// Calls `each` with every name that `tree` imports, and its path.
+fn expand(tree: &UseTree, base: &Module, each: &mut dyn FnMut(String, Module)) {
     match tree {
-        UseTree::Path(path) => expand(&path.tree, &join(base, &path.ident.to_string()), paths),
-        UseTree::Name(name) => paths.push(join(base, &name.ident.to_string())),
-        UseTree::Rename(rename) => paths.push(join(base, &rename.ident.to_string())),
-        UseTree::Glob(_) => paths.push(base.clone()),
-        UseTree::Group(group) => group.items.iter().for_each(|tree| expand(tree, base, paths)),
+        UseTree::Path(path) => expand(&path.tree, &join(base, &path.ident.to_string()), each),
+        UseTree::Name(name) => each(name.ident.to_string(), join(base, &name.ident.to_string())),
+        UseTree::Rename(rename) => each(rename.rename.to_string(), join(base, &rename.ident.to_string())),
+        UseTree::Glob(_) => each("*".to_owned(), base.clone()),
+        UseTree::Group(group) => group.items.iter().for_each(|tree| expand(tree, base, each)),
     }
 }
 
@@ -106,6 +137,22 @@ mod tests {
         for text in ["use super::NEXT::A;", "use crate::ring::{A, NEXT};", "use super::NEXT::*;"] {
             check(FILES_MAX, text, 0);
             check(FILES_MAX + 1, text, 1);
+        }
+    }
+
+    #[test]
+    fn a_cycle_through_re_exports_is_found() {
+        for (exporter, prefix, expected) in
+            [("lib", "crate", 1), ("other", "crate::other", 1), ("ring/mod", "super", 0)]
+        {
+            let (mut tree, mut exports) = (Tree::default(), String::new());
+            for index in 0..=FILES_MAX {
+                exports += &format!("pub use crate::ring::f{index}::A as A{index};");
+                let next = (index + 1) % (FILES_MAX + 1);
+                tree.add(&format!("a/src/ring/f{index}.rs"), &format!("use {prefix}::A{next};"));
+            }
+            tree.add(&format!("a/src/{exporter}.rs"), &exports);
+            assert_eq!(sizes(&tree).len(), expected, "{exporter}");
         }
     }
 

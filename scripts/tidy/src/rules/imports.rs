@@ -92,11 +92,35 @@ const CRATES: &[Crate] = &[
         std_banned: &["fs", "net", "os", "process", "thread", "time"],
     },
     Crate {
+        directory: "engine/interface",
+        // `corosensei`: commands that run in steps.
+        dependencies: Some(&["protocol", "keyspace", "item", "l1", "bytes", "corosensei", "hashbrown"]),
+        std_banned: &["fs", "process", "thread"],
+    },
+    Crate {
+        directory: "engine/data",
+        // Not `cache`: a data command cannot name the dispatcher.
+        dependencies: Some(&[
+            "interface",
+            "protocol",
+            "keyspace",
+            "item",
+            "l1",
+            "bytes",
+            "hashbrown",
+            "itoa",
+            "xxhash-rust",
+        ]),
+        std_banned: &["fs", "process", "thread"],
+    },
+    Crate {
         directory: "engine/cache",
         // `slab`: clients by index. `xxhash-rust`: digests of values. `hdrhistogram`: command latencies.
-        // `ring`: the hashes of passwords, and random passwords. `corosensei`: commands that run in steps.
+        // `ring`: the hashes of passwords, and random passwords.
         // `rpds`: tables that cores share, and that change without a copy.
         dependencies: Some(&[
+            "interface",
+            "data",
             "protocol",
             "scripts",
             "cluster",
@@ -105,7 +129,6 @@ const CRATES: &[Crate] = &[
             "l1",
             "l2",
             "bytes",
-            "corosensei",
             "hashbrown",
             "slab",
             "xxhash-rust",
@@ -116,6 +139,26 @@ const CRATES: &[Crate] = &[
         ]),
         std_banned: &["fs", "process", "thread"],
     },
+    Crate {
+        directory: "engine/admin",
+        dependencies: Some(&[
+            "interface",
+            "cache",
+            "protocol",
+            "keyspace",
+            "item",
+            "l1",
+            "l2",
+            "cluster",
+            "bytes",
+            "itoa",
+            "xxhash-rust",
+            "ring",
+        ]),
+        std_banned: &["fs", "process", "thread"],
+    },
+    Crate { directory: "engine/families", dependencies: None, std_banned: &[] },
+    Crate { directory: "engine/rig", dependencies: None, std_banned: &[] },
     Crate {
         directory: "engine/mesh",
         dependencies: Some(&["rtrb"]),
@@ -335,6 +378,7 @@ const NEVER_IMPORTED: &[&str] = &[
     "pinion-tidy",
     "tidy",
     "testkit",
+    "rig",
 ];
 
 /// The crates of `pinion-bench`, and what they may not depend on: an edit to a command must not rebuild them.

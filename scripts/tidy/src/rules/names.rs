@@ -11,7 +11,7 @@ const FILLERS: &[&str] = &["manager", "helper", "helpers", "util", "utils"];
 const FILES: &[&str] = &["data", "info", "util", "utils", "helper", "helpers", "manager", "common", "misc", "types"];
 
 /// Directories exempt from `FILES`, because their files are named after Redis commands, such as `info`.
-const FAMILIES: [&str; 1] = ["engine/cache/src/commands/"];
+const FAMILIES: [&str; 1] = ["engine/admin/src/"];
 
 /// Placeholder and debugging macros, which must not be committed.
 const UNFINISHED: &[&str] = &["todo", "unimplemented", "dbg"];
@@ -117,7 +117,7 @@ mod tests {
         check("a/src/utils.rs", "", 1);
         check("a/src/utils/mod.rs", "", 1);
         check("a/src/data.rs", "", 1);
-        check("engine/cache/src/commands/info.rs", "", 0);
+        check("engine/admin/src/server/info.rs", "", 0);
         check("engine/server/src/info.rs", "", 1);
     }
 

@@ -24,6 +24,8 @@ const PLACES: &[&str] = &[
     "bench/src/floor.rs",
     // The tests' counting allocator.
     "testkit/src/allocator.rs",
+    // Registers the commands in test programs before `main`.
+    "engine/rig/src/startup.rs",
     // Sets the signal mask of test programs before `main`.
     "testkit/src/servers/signals.rs",
 ];
@@ -53,7 +55,12 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/keyspace", Bound::Forbid),
     ("engine/lua", Bound::Open),
     ("engine/scripts", Bound::Forbid),
+    ("engine/interface", Bound::Forbid),
+    ("engine/data", Bound::Forbid),
     ("engine/cache", Bound::Forbid),
+    ("engine/admin", Bound::Forbid),
+    ("engine/families", Bound::Forbid),
+    ("engine/rig", Bound::Deny),
     ("engine/mesh", Bound::Forbid),
     ("engine/cluster", Bound::Forbid),
     ("engine/consensus", Bound::Forbid),

@@ -4,14 +4,16 @@ use keyspace::rdb;
 use protocol::{Reply, resp};
 use scripts::{Flag, Scope, is_name};
 
+use interface::spec::{Spec, category, flag};
+use interface::text::glob::{self, Case};
+use interface::text::number;
+use interface::{Call, CommandError};
+pub(crate) use interface::{container, help};
+
 pub(crate) use crate::commands::scripting::kill;
 use crate::commands::scripting::{EVAL, EVAL_RO, check_mode};
-pub(crate) use crate::commands::server::command::{container, help};
-use crate::dispatch::{Cache, Call, CommandError, Outcome, proxy, script};
+use crate::dispatch::{Cache, Outcome, proxy, script};
 use crate::scripting::{CACHE_FULL, Library, SlowProgram, code_of, load_library, new_vm};
-use crate::spec::{Command, Spec, category, flag};
-use crate::text::glob::{self, Case};
-use crate::text::number;
 
 /// The only supported engine.
 const ENGINE: &str = "LUA";
@@ -53,7 +55,7 @@ pub(crate) fn fcall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     if number::parse(call.arg(2)).is_none() {
         return Err(CommandError::text("ERR Bad number of keys provided"));
     }
-    script::run(cache, call, program, call.command == Command::FcallRo, reply)
+    script::run(cache, call, program, call.is(&FCALL_RO), reply)
 }
 
 /// Parses a library's shebang line and runs its code to collect the functions that it registers.
@@ -376,7 +378,7 @@ pub(crate) const FUNCTION_HELP: Spec = Spec {
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::Rig;
+    use rig::Rig;
 
     const LIBRARY: &str = "#!lua name=lib\n\
         redis.register_function('twice', function(keys, args) return args[1] * 2 end)\n\

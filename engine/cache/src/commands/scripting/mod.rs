@@ -4,10 +4,12 @@ pub(crate) mod function;
 
 use protocol::Reply;
 
-pub(crate) use crate::commands::server::command::{container, help};
-use crate::dispatch::{Cache, Call, CommandError, Outcome, proxy, script};
+use interface::spec::{ACCESS_MODIFY, ACCESS_READ, Keys, Spec, category, flag};
+use interface::{Call, CommandError};
+pub(crate) use interface::{container, help};
+
+use crate::dispatch::{Cache, Outcome, proxy, script};
 use crate::scripting::{KillOutcome, Scripts, key_count};
-use crate::spec::{ACCESS_MODIFY, ACCESS_READ, Command, Keys, Spec, category, flag};
 
 const NO_SCRIPT: CommandError = CommandError::text("NOSCRIPT No matching script. Please use EVAL.");
 
@@ -73,8 +75,8 @@ pub(crate) const EVALSHA_RO: Spec = Spec {
 };
 
 pub(crate) fn eval(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    let is_digest = matches!(call.command, Command::Evalsha | Command::EvalshaRo);
-    let is_read_only = matches!(call.command, Command::EvalRo | Command::EvalshaRo);
+    let is_digest = call.is(&EVALSHA) || call.is(&EVALSHA_RO);
+    let is_read_only = call.is(&EVAL_RO) || call.is(&EVALSHA_RO);
     key_count(call.request)?;
     let text = call.arg(1);
     let digest = Scripts::digest_of(text, is_digest).ok_or(NO_SCRIPT)?;
@@ -171,7 +173,7 @@ pub(crate) const SCRIPT_KILL: Spec = Spec {
 };
 
 pub(crate) fn kill(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    let is_function = call.command == Command::FunctionKill;
+    let is_function = call.is(&function::FUNCTION_KILL);
     cache.gather(
         call.command,
         reply,
@@ -222,7 +224,7 @@ pub(crate) const SCRIPT_HELP: Spec = Spec {
 
 #[cfg(test)]
 mod tests {
-    use crate::rig::{Rig, check};
+    use rig::{Rig, check};
 
     const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
@@ -287,7 +289,7 @@ mod tests {
         let script = "redis.call([[incr]], [[a]]) for i = 1, 1e6 do end return redis.call([[incr]], [[b]])";
         let mut blocked = rig.begin(&format!("EVAL '{script}' 0"));
         rig.cache().settings.min_replicas_to_write = 1;
-        rig.cache().modes_mut().set(crate::modes::cache_mode::WRITES_REFUSED, true);
+        rig.cache().modes.set(interface::modes::cache_mode::WRITES_REFUSED, true);
         assert_eq!(rig.resume(&mut blocked).as_deref(), Some(":1"));
         let refused = "-NOREPLICAS Not enough good replicas to write.";
         rig.check(&[("INCR b", refused), ("EVAL '#!lua\nreturn 1' 0", refused), ("EVAL 'return 1' 0", ":1")]);

@@ -23,6 +23,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
+use interface::spec::{Command, flag, keys};
+use interface::{Call, CommandError, Dataset};
 use item::{Key, Keyspace};
 use keyspace::{Busy, CoreId, CoreSet, ReadyKey, Type, Waiter};
 use protocol::{Piece, Reply, Request};
@@ -30,12 +32,9 @@ use protocol::{Piece, Reply, Request};
 use self::remote::Unserved;
 use crate::cluster::SlotError;
 use crate::dispatch::{
-    Cache, Call, Caller, Context, Dataset, Effect, Job, JobState, Outcome, access, admission, fetch, owners, slots,
-    tracking,
+    Cache, Caller, Context, Effect, Job, JobState, Outcome, access, admission, fetch, owners, slots, tracking,
 };
-use crate::error::CommandError;
 use crate::session::{BlockedOn, ClientIndex, OwnedRequest, UnblockReason};
-use crate::spec::{Command, flag, keys};
 use crate::wait::{Wait, WaitReason};
 
 /// What a key costs apart from its name: its entry in a table that may be half empty, its queues, and their
@@ -129,7 +128,7 @@ pub(super) fn queued_bytes(count: usize, name_bytes: usize) -> usize {
 
 /// The blocked clients of one core.
 #[derive(Default)]
-pub(crate) struct BlockedClients {
+pub struct BlockedClients {
     by_client: HashMap<ClientIndex, Arc<BlockedCommand>>,
     /// The timeouts of the blocked clients, in monotonic microseconds, earliest first.
     deadlines: BTreeSet<(u64, ClientIndex)>,
@@ -195,7 +194,7 @@ impl Cache {
     }
 
     /// True if the running command may block, which it may not inside a transaction or script.
-    pub(crate) fn may_block(&self) -> bool {
+    pub fn may_block(&self) -> bool {
         !self.shards.is_group_held()
     }
 }
@@ -351,7 +350,7 @@ pub(super) fn resume(
 }
 
 /// Unblocks a client from outside; false if its command was already served or cancelled.
-pub(crate) fn unblock(cache: &mut Cache, client: ClientIndex, how: UnblockReason) -> bool {
+pub fn unblock(cache: &mut Cache, client: ClientIndex, how: UnblockReason) -> bool {
     match cache.blocked.by_client.get(&client) {
         None => cache.waits.wake(WaitReason::Replicas),
         Some(blocked) if blocked.claim() => cache.effects.push(Effect::Wake(client)),
@@ -566,7 +565,7 @@ fn serve(cache: &mut Cache, blocked: &Arc<BlockedCommand>, fetched: Option<&Arc<
         let call = call_of(cache, blocked, request);
         let is_ready = |cache: &Cache| (blocked.condition.is_ready)(cache, &call, &blocked.condition);
         // XREADGROUP is ready, with an error, if its stream is not in memory.
-        let may_be_on_disk = blocked.command == Command::Xreadgroup || !is_ready(cache);
+        let may_be_on_disk = blocked.command == Command::XREADGROUP || !is_ready(cache);
         let is_on_disk = may_be_on_disk && has_key_on_disk(cache, blocked, call.keyspace);
         if may_be_on_disk && !is_on_disk && !is_ready(cache) {
             return Served::NotYet;
@@ -613,7 +612,7 @@ fn has_key_on_disk(cache: &mut Cache, blocked: &BlockedCommand, keyspace: Keyspa
 /// XREAD needs all its keys: it must not return an entry without the earlier ones of its other streams.
 fn lacks_key(cache: &mut Cache, blocked: &BlockedCommand, call: &Call<'_>, must_fetch: bool) -> bool {
     let positions = keys::positions(blocked.command.spec().keys, call.request.args()).unwrap_or_default();
-    let writes = blocked.command != Command::Xread;
+    let writes = blocked.command != Command::XREAD;
     let is_other = |name: &&[u8]| !writes || blocked.condition.names.iter().all(|condition| **condition != **name);
     positions.iter().map(|&at| call.arg(at)).filter(is_other).any(|name| {
         let key = cache.shards.key_of(call.keyspace, name);

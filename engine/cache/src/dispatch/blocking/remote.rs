@@ -11,13 +11,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use interface::spec::Command;
 use keyspace::{Busy, CoreId, CoreSet, Waiter};
 use protocol::{Piece, Reply, Request};
 
 use super::{BlockCondition, BlockedCommand, register, serve_ready, set_recheck, unblock_if_revoked};
 use crate::dispatch::{Cache, Caller, Gather, Job, Outcome, Prepared, commandlog, owners};
 use crate::session::{ClientIndex, OwnedRequest};
-use crate::spec::Command;
 
 /// What a command that has found nothing would wait for.
 pub(super) struct Unserved {

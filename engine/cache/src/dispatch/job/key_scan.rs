@@ -1,6 +1,8 @@
 //! KEYS as a job: it scans the keyspace in slices, each on the core that owns it.
 
 use hashbrown::HashSet;
+use interface::spec::Command;
+use interface::text::glob::{self, Case};
 use item::Keyspace;
 use keyspace::{CoreSet, SSD_CURSOR, SsdScan};
 use protocol::Reply;
@@ -11,8 +13,6 @@ use super::ssd_scan::{Goal, SsdKeyScan};
 use super::{JobState, SLICE_KEYS};
 use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Gather};
-use crate::spec::Command;
-use crate::text::glob::{self, Case};
 
 /// The hashes of keys, in many sets, so that none takes long to grow.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl KeyScan {
                     let visit = move |cache: &mut Cache| {
                         Slice::visit(cache, keyspace, cursor, listing, &pattern, hashes.clone())
                     };
-                    self.remote_slice = Some(Gather::new(Some(Command::Keys), CoreSet::only(core), visit));
+                    self.remote_slice = Some(Gather::new(Some(Command::KEYS), CoreSet::only(core), visit));
                     return Ok(JobState::QueriesCores);
                 }
                 Some(_) | None => Slice::visit(cache, keyspace, cursor, listing, &self.pattern, hashes),

@@ -14,11 +14,12 @@ const CHUNK_BYTES_MIN: usize = 16 * 1024;
 
 /// How a cursor is written. CLUSTERSCAN has a prefix, and a cursor for the next node in place of 0.
 #[derive(Clone, Default)]
-pub(crate) struct CursorForm(pub Option<(String, LastCursor)>);
+pub struct CursorForm(pub Option<(String, LastCursor)>);
 
 type LastCursor = std::sync::Arc<dyn Fn() -> String + Send + Sync>;
 
 impl CursorForm {
+    /// Writes a cursor in this form.
     pub fn write(&self, cursor: u64, reply: &mut Reply<'_>) {
         match &self.0 {
             None => reply.bulk(itoa::Buffer::new().format(cursor).as_bytes()),
@@ -31,13 +32,17 @@ impl CursorForm {
 
 /// The format of the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Listing {
+pub enum Listing {
+    /// A RESP array.
     #[default]
     Array,
     /// `lru_crawler metadump`.
     Metadump,
     /// `stats cachedump`, which lists this many more keys.
-    Cachedump { left: u64 },
+    Cachedump {
+        /// How many more items it may list.
+        left: u64,
+    },
 }
 
 impl Listing {

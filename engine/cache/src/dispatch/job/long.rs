@@ -1,12 +1,12 @@
 //! The job of a command that runs in steps (see `steps`). It alternates between steps and runs of the handler.
 
+use interface::spec::flag;
 use protocol::Request;
 
 use super::{Job, JobState, Kind};
 use crate::dispatch::steps::{LongCommand, LongState};
 use crate::dispatch::{Cache, Context, Lookup, Prepared, admission, owners};
 use crate::session::{ClientIndex, OwnedRequest};
-use crate::spec::flag;
 
 impl Job {
     /// Continues a command whose handler has no result yet.

@@ -15,27 +15,31 @@ mod waits;
 
 use std::sync::Arc;
 
+use interface::spec::Command;
 use item::Keyspace;
 use keyspace::{CoreId, CoreSet, SsdScan};
 use protocol::{Reply, Request};
 
 use self::key_scan::KeyScan;
+pub use self::listing::CursorForm;
 use self::listing::Found;
-pub(crate) use self::listing::{CursorForm, Listing};
+pub use self::listing::Listing;
 use self::ssd_scan::{Goal, KeyFilter, SsdKeyScan};
-pub(crate) use self::waits::{AckWait, FILE_POLL_US, SaveWait, WaitTarget};
+pub use self::waits::AckWait;
+pub use self::waits::FILE_POLL_US;
+pub use self::waits::SaveWait;
+pub use self::waits::WaitTarget;
 use crate::dispatch::steps::LongCommand;
 use crate::dispatch::{
     BlockedCommand, Cache, Context, CoreTask, FanOut, Gather, PendingExec, Prefetch, Prepared, TaskResult, blocking,
 };
 use crate::origins::Flight;
 use crate::session::{ClientIndex, OwnedRequest};
-use crate::spec::Command;
 use crate::stats::LoggedRequest;
 use crate::wait::Wait;
 
 /// Keys per slice, which takes some tens of microseconds.
-pub(crate) const SLICE_KEYS: usize = 1000;
+pub const SLICE_KEYS: usize = 1000;
 
 /// What the server must do next for a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +65,7 @@ pub enum JobState {
 }
 
 /// Something in the background that a command's reply waits for. The reply contains no values of keys.
-pub(crate) trait Event: std::fmt::Debug {
+pub trait Event: std::fmt::Debug {
     /// Writes the reply if the event has happened, or else says what it waits for.
     fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState;
 
@@ -110,7 +114,7 @@ pub struct Job {
     /// Set if the job's request, after being held, has to be sent elsewhere; see `take_reroute`.
     reroute: Option<Reroute>,
     /// The job starts only once no request is in flight, even on a single core.
-    pub(crate) needs_quiesce_first: bool,
+    pub needs_quiesce_first: bool,
     /// The value of `fetch::hit_count` when it began to wait for the SSD.
     ssd_hits: Option<u64>,
     /// The origin flights that it waits for.
@@ -184,7 +188,7 @@ impl Job {
 
     /// Lists the items of memcached clients.
     pub(crate) fn listing(cache: &Cache, listing: Listing) -> Job {
-        let keyspace = cache.shards.keyspace(crate::spec::memcache::DATABASE);
+        let keyspace = cache.shards.keyspace(crate::verbs::DATABASE);
         let mut scan = KeyScan::new(keyspace, b"*", cache.settings.l2_scan && cache.has_tiers());
         scan.found.listing = listing;
         Kind::Keys(scan).into()
@@ -224,7 +228,7 @@ impl Job {
     }
 
     /// Replies once `event` has happened.
-    pub(crate) fn event(event: impl Event + 'static) -> Job {
+    pub fn event(event: impl Event + 'static) -> Job {
         Kind::Event(Box::new(event)).into()
     }
 

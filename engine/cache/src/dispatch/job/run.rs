@@ -1,5 +1,6 @@
 //! Runs a job for one slice: resumes what it waits for, and executes its request again when that can continue.
 
+use interface::CommandError;
 use keyspace::CoreSet;
 use protocol::{Reply, Request};
 
@@ -10,7 +11,6 @@ use crate::dispatch::{
     Cache, Context, Effect, FanOut, Lookup, Outcome, Queue, RemoteReply, admission, apply, blocking, execute, fetch,
     full_accounts, proxy, steps,
 };
-use crate::error::CommandError;
 use crate::session::{ClientIndex, UnblockReason};
 use crate::wait::{Wait, WaitReason};
 

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use interface::CommandError;
 use item::Keyspace;
 use keyspace::{CoreSet, SsdScan, SsdScanState, Type};
 use protocol::Reply;
@@ -10,7 +11,6 @@ use super::JobState;
 use super::listing::{CursorForm, Found, Listing};
 use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Gather, fetch};
-use crate::error::CommandError;
 
 /// A SCAN call ends once it has read this much of the SSD, even if it has visited fewer keys than COUNT.
 const CALL_BYTES_MAX: usize = 4 << 20;

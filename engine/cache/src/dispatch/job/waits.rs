@@ -1,21 +1,21 @@
 //! The jobs that poll for background work: WAIT, WAITAOF, SAVE and DEBUG LOADAOF.
 
+use interface::CommandError;
 use protocol::Reply;
 
 use super::JobState;
 use crate::dispatch::{Cache, Event};
-use crate::error::CommandError;
 use crate::persistence::Reload;
 use crate::replication::AckCounts;
 use crate::session::{BlockedOn, ClientIndex, UnblockReason};
 use crate::wait::{Wait, WaitReason};
 
 /// How often a job polls for a snapshot or reload to finish, in microseconds.
-pub(crate) const FILE_POLL_US: u64 = 1000;
+pub const FILE_POLL_US: u64 = 1000;
 
 /// The acknowledgements that WAIT or WAITAOF requires.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum WaitTarget {
+pub enum WaitTarget {
     /// This many replicas.
     Replicas(usize),
     /// This many fsynced AOFs: the local one, and those of replicas.
@@ -59,7 +59,7 @@ impl Event for Reload {
 
 /// SAVE, with the number of its snapshot.
 #[derive(Debug)]
-pub(crate) struct SaveWait(pub u64);
+pub struct SaveWait(pub u64);
 
 impl Event for SaveWait {
     fn poll(&mut self, cache: &mut Cache, _: ClientIndex, reply: &mut Reply<'_>) -> JobState {
@@ -89,7 +89,7 @@ fn file_wait(cache: &Cache) -> JobState {
 
 /// WAIT or WAITAOF.
 #[derive(Debug)]
-pub(crate) struct AckWait {
+pub struct AckWait {
     wanted: WaitTarget,
     acknowledged: AckCounts,
     /// The timeout, in monotonic microseconds.

@@ -11,6 +11,10 @@
 use std::sync::Arc;
 
 use hashbrown::HashSet;
+use interface::CommandError;
+use interface::spec::{Command, flag, keys, sort_pattern};
+use interface::text::number;
+use interface::time::{Unit, positive_expiry_ms};
 use item::Key;
 use keyspace::CoreSet;
 use protocol::memcache::binary::{self, Header};
@@ -18,14 +22,10 @@ use protocol::{Reply, Request};
 
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, Queue, owners};
-use crate::error::CommandError;
 use crate::origins::{Count, DATABASE, Flight, Source, Write, Writes};
 use crate::session::ClientIndex;
-use crate::spec::memcache::number::Expiry;
-use crate::spec::memcache::{self, Meta, Verb};
-use crate::spec::{Command, flag, keys, sort_pattern};
-use crate::text::number;
-use crate::time::{Unit, positive_expiry_ms};
+use crate::verbs::number::Expiry;
+use crate::verbs::{self, Meta, Verb};
 
 const NOT_WRITTEN: &str = "this key comes from an origin; change it there, or set the origin's `write`";
 const NOT_PLAIN: &str = "only a plain SET writes this key, or an MSET of this origin's keys alone: no flags, no option \
@@ -68,7 +68,7 @@ impl Cache {
     ) {
         let result = flight.result().expect("the flight has completed");
         let used = use_of(prepared, request, 1);
-        if matches!(used, KeyUse::Set(_) | KeyUse::Delete) || prepared.is(Command::Mset) {
+        if matches!(used, KeyUse::Set(_) | KeyUse::Delete) || prepared.is(Command::MSET) {
             let written = result.written.clone().map_err(|why| flight.error(&why));
             let deleted = |has_deleted| matches!(used, KeyUse::Delete).then_some(has_deleted);
             return match written.and_then(|it| check_still_served(self, caller, flight).map(|()| it)) {
@@ -89,11 +89,10 @@ impl Cache {
         let key = Key { keyspace: self.shards.keyspace(caller.database()), ..flight.key() };
         self.shards.overlay(&key, item);
         self.shards.observers.broadcast(key.bytes);
-        let (hits, misses) = (self.statistics.counters.keyspace_hits, self.statistics.counters.keyspace_misses);
+        let (hits, misses) = (self.reads.hits, self.reads.misses);
         self.execute_for(caller, prepared, request, reply);
-        let counters = &mut self.statistics.counters;
-        counters.origin_hits += counters.keyspace_hits - hits;
-        counters.origin_misses += counters.keyspace_misses - misses;
+        self.statistics.counters.origin_hits += self.reads.hits - hits;
+        self.statistics.counters.origin_misses += self.reads.misses - misses;
         self.shards.drop_cold_read();
     }
 }
@@ -124,15 +123,15 @@ pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
 #[inline]
 fn ruled_out(cache: &Cache, cx: Context<'_>) -> Option<CommandError> {
     match cx.prepared.lookup {
-        Lookup::Command(command @ (Command::Move | Command::Copy)) => {
-            let target = cx.request.arg(if command == Command::Move { 1 } else { 2 });
+        Lookup::Command(command @ (Command::MOVE | Command::COPY)) => {
+            let target = cx.request.arg(if command == Command::MOVE { 1 } else { 2 });
             let is_to_origins = (command.spec().other_database)(cx.request.args()) == Some(DATABASE);
             cache.flights.find(target).filter(|_| is_to_origins).map(|it| write_error(cache.flights.source(it)))
         }
-        Lookup::Command(command @ (Command::Watch | Command::Xread)) => {
+        Lookup::Command(command @ (Command::WATCH | Command::XREAD)) => {
             let is = |arg: &protocol::Arg<'_>, word: &[u8]| arg.bytes().eq_ignore_ascii_case(word);
             let mut options = cx.request.args().iter().take_while(|arg| !is(arg, b"streams"));
-            let waits = command == Command::Watch || cache.may_block() && options.any(|arg| is(arg, b"block"));
+            let waits = command == Command::WATCH || cache.may_block() && options.any(|arg| is(arg, b"block"));
             let templates = keys::positions(command.spec().keys, cx.request.args()).filter(|_| waits)?.into_iter();
             let templates =
                 templates.filter_map(|at| cache.flights.template_of(&cache.clients, cx.client, cx.request.arg(at)));
@@ -196,14 +195,14 @@ fn check_one(
 /// The end of the TTL of a request whose use is `KeyUse::Set`, in Unix milliseconds.
 fn expiry_of(Context { prepared, request, .. }: Context<'_>, now_ms: u64) -> Result<Option<u64>, CommandError> {
     let (unit, time) = match prepared.lookup {
-        Lookup::Command(Command::Setex) => (Some(Unit::Seconds), request.arg(2)),
-        Lookup::Command(Command::Psetex) => (Some(Unit::Milliseconds), request.arg(2)),
-        Lookup::Command(Command::PinionStore) if request.arg(4) == b"0" => return Ok(None),
-        Lookup::Command(Command::PinionStore) => (Some(Unit::Milliseconds), request.arg(4)),
+        Lookup::Command(Command::SETEX) => (Some(Unit::Seconds), request.arg(2)),
+        Lookup::Command(Command::PSETEX) => (Some(Unit::Milliseconds), request.arg(2)),
+        Lookup::Command(Command::PINION_STORE) if request.arg(4) == b"0" => return Ok(None),
+        Lookup::Command(Command::PINION_STORE) => (Some(Unit::Milliseconds), request.arg(4)),
         Lookup::Command(_) if request.len() == 5 => (Unit::of_option(request.arg(3)), request.arg(4)),
         Lookup::Command(_) | Lookup::Invalid(_) => return Ok(None),
         Lookup::Memcache(_) if Header::of(request).is_some() => return Ok(Expiry::of_binary(request, now_ms).at_ms(1)),
-        Lookup::Memcache(_) => match memcache::number::exptime(request.arg(3)).map(|time| Expiry::of(time, now_ms)) {
+        Lookup::Memcache(_) => match verbs::number::exptime(request.arg(3)).map(|time| Expiry::of(time, now_ms)) {
             Some(Expiry::Never) => return Ok(None),
             Some(Expiry::Past) => return Ok(Some(1)),
             Some(Expiry::AtMs(at_ms)) => return Ok(Some(at_ms)),
@@ -219,10 +218,10 @@ fn flags_of(cx: Context<'_>) -> Option<u32> {
     let at = match cx.prepared.lookup {
         Lookup::Memcache(_) if Header::of(cx.request).is_some() => return Some(binary::flags(cx.request)),
         Lookup::Memcache(_) => 2,
-        Lookup::Command(Command::PinionStore) => 3,
+        Lookup::Command(Command::PINION_STORE) => 3,
         Lookup::Command(_) | Lookup::Invalid(_) => return Some(0),
     };
-    memcache::number::unsigned(cx.request.get(at)?.bytes())?.try_into().ok()
+    verbs::number::unsigned(cx.request.get(at)?.bytes())?.try_into().ok()
 }
 
 /// Checks a key for a command that cannot wait.
@@ -250,16 +249,17 @@ fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>
 
 fn check_many(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Result<Option<Outcome>, CommandError> {
     let Context { client, prepared, request } = cx;
-    if prepared.is(Command::Swapdb) && request.args()[1..].iter().any(|arg| arg.bytes() == b"0") {
+    if prepared.is(Command::SWAPDB) && request.args()[1..].iter().any(|arg| arg.bytes() == b"0") {
         return Err(CommandError::text("ERR database 0 has origins, and cannot be swapped"));
     }
-    if (prepared.is(Command::Sort) || prepared.is(Command::SortRo)) && sorts_by_origin(cache, client, request) {
+    if prepared.has(flag::READS_PATTERNS) && sorts_by_origin(cache, client, request) {
         return Err(CommandError::text("ERR BY, GET and STORE of SORT take no keys of origins; read them with MGET"));
     }
-    if let Some(flight) = prepared.is(Command::Mset).then(|| write_all(cache, cx)).flatten() {
+    if let Some(flight) = prepared.is(Command::MSET).then(|| write_all(cache, cx)).flatten() {
         return Ok(Some(Outcome::queued(Queue::Origin(cache.flights.watch(cache.now, &flight)))));
     }
-    if let Lookup::Command(command @ (Command::Del | Command::Unlink)) = prepared.lookup
+    if let Lookup::Command(command) = prepared.lookup
+        && command.has(flag::DELETES)
         && !cache.fetches.is_done
         && cache.may_block()
         && request.args().iter().all(|arg| arg.bytes().len() <= item::KEY_BYTES_MAX)
@@ -273,7 +273,7 @@ fn check_many(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Resu
             Lookup::Command(command) if is_short && !command.shape().may_wait && command.shape().has_more_keys => {
                 owners::fan_out(cache, client, command, reply, request)
             }
-            Lookup::Memcache(verb) if is_short => owners::fan_out_memcache(cache, client, memcache::key_at(verb)),
+            Lookup::Memcache(verb) if is_short => owners::fan_out_memcache(cache, client, verbs::key_at(verb)),
             Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => {
                 owners::borrow(cache, CoreSet::default(), prepared, request)
             }
@@ -308,7 +308,7 @@ fn sorts_by_origin(cache: &Cache, client: ClientIndex, request: Request<'_>) -> 
     // see whether a resulting key could belong to an origin.
     let ids = [&b"1"[..], b"00000000-0000-0000-0000-000000000000"];
     let made = sort_pattern::patterns(request.args()).flat_map(|reference| ids.map(|id| reference.key(id)));
-    let stored = keys::store_target(Command::Sort, request.args()).map(|at| request.arg(at).to_vec());
+    let stored = Command::SORT.store_target(request.args()).map(|at| request.arg(at).to_vec());
     made.chain(stored).any(|key| cache.flights.has_origin(&cache.clients, client, &key))
 }
 
@@ -320,10 +320,8 @@ pub(crate) fn template_keys<'r>(cache: &Cache, cx: Context<'r>) -> Vec<(usize, K
         Lookup::Command(command) if !command.spec().keys.is_empty() => {
             keys::positions(command.spec().keys, request.args())
         }
-        Lookup::Memcache(verb)
-            if memcache::is_well_formed(verb, request) && memcache::are_keys_valid(request.args()) =>
-        {
-            memcache::keys_of(verb, request).map(Vec::from_iter)
+        Lookup::Memcache(verb) if verbs::is_well_formed(verb, request) && verbs::are_keys_valid(request.args()) => {
+            verbs::keys_of(verb, request).map(Vec::from_iter)
         }
         Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => None,
     };
@@ -385,7 +383,7 @@ pub(crate) fn only_key<'r>(prepared: &Prepared, request: Request<'r>) -> Option<
             let (shape, at) = (command.shape(), usize::from(command.shape().first_key));
             (shape.has_one_key || !shape.may_wait && request.len() == at + 1).then_some(at)
         }
-        Lookup::Memcache(verb) => memcache::keys_of(verb, request).is_none().then(|| memcache::key_at(verb)),
+        Lookup::Memcache(verb) => verbs::keys_of(verb, request).is_none().then(|| verbs::key_at(verb)),
         Lookup::Invalid(_) => None,
     };
     request.get(at.filter(|_| prepared.has_key)?).map(|key| key.bytes())
@@ -407,7 +405,6 @@ fn use_on<'r>(cache: &Cache, template: usize, cx: Context<'r>, at: usize) -> Key
 /// How a request uses the key in argument `at`.
 #[inline]
 fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r> {
-    use Command::{Del, Expire, Expireat, Persist, Pexpire, Pexpireat, PinionImport, PinionMark, Unlink, Vdel};
     let command = match prepared.lookup {
         Lookup::Command(command) => command,
         Lookup::Memcache(Verb::Get | Verb::Gets | Verb::Gat | Verb::Gats) => return KeyUse::Read,
@@ -417,8 +414,8 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r
         Lookup::Memcache(Verb::Delete) => return KeyUse::Delete,
         Lookup::Memcache(Verb::Set) if Header::of(request).is_some() => return KeyUse::Set(request.arg(2)),
         Lookup::Memcache(verb) => {
-            let is_plain = verb == Verb::Set
-                && request.get(3).is_some_and(|time| memcache::number::unsigned(time.bytes()).is_some());
+            let is_plain =
+                verb == Verb::Set && request.get(3).is_some_and(|time| verbs::number::unsigned(time.bytes()).is_some());
             let value = protocol::memcache::split_value(request).1.filter(|_| is_plain);
             return value.map_or(KeyUse::OtherWrite, |value| KeyUse::Set(value.bytes()));
         }
@@ -429,19 +426,19 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r
     let is_unit =
         |at| ["ex", "px", "exat", "pxat"].iter().any(|unit| request.arg(at).eq_ignore_ascii_case(unit.as_bytes()));
     match command {
-        Command::PinionFetch | Command::XinfoStream | Command::XinfoGroups | Command::XinfoConsumers => KeyUse::Read,
-        Command::PinionStore if number::parse(request.arg(4)).is_some_and(|ms| ms >= 0) => KeyUse::Set(request.arg(5)),
+        _ if spec.flags & flag::READS_ORIGIN != 0 => KeyUse::Read,
+        Command::PINION_STORE if number::parse(request.arg(4)).is_some_and(|ms| ms >= 0) => KeyUse::Set(request.arg(5)),
         // OBJECT, MEMORY USAGE and similar commands describe what is cached.
         _ if shape.has_one_key && shape.first_key != 1 && spec.flags & flag::WRITE == 0 => KeyUse::Pass,
         _ if spec.flags & flag::READONLY != 0 => KeyUse::Read,
         _ if spec.flags & flag::WRITE == 0 => KeyUse::Pass,
-        Del | Unlink => KeyUse::Delete,
-        Vdel | Expire | Pexpire | Expireat | Pexpireat | Persist => KeyUse::Expire,
-        PinionImport | PinionMark | Command::PinionDemote | Command::PinionSsdStore => KeyUse::Pass,
-        Command::Set if request.len() == 3 || request.len() == 5 && is_unit(3) && is_time(4) => {
+        _ if spec.flags & flag::DELETES != 0 => KeyUse::Delete,
+        _ if spec.flags & flag::ONLY_EXPIRES != 0 => KeyUse::Expire,
+        _ if spec.flags & flag::BYPASSES_ORIGIN != 0 => KeyUse::Pass,
+        Command::SET if request.len() == 3 || request.len() == 5 && is_unit(3) && is_time(4) => {
             KeyUse::Set(request.arg(2))
         }
-        Command::Setex | Command::Psetex if is_time(2) => KeyUse::Set(request.arg(3)),
+        Command::SETEX | Command::PSETEX if is_time(2) => KeyUse::Set(request.arg(3)),
         _ if shape.has_one_key || keys::may_change(command, at, request.args()) => KeyUse::OtherWrite,
         _ => KeyUse::Read,
     }
@@ -453,5 +450,5 @@ pub(crate) fn runs_script(prepared: &Prepared) -> bool {
 
 fn is_silent(prepared: &Prepared, request: Request<'_>) -> bool {
     let words = protocol::memcache::split_value(request).0;
-    matches!(prepared.lookup, Lookup::Memcache(verb) if memcache::is_silent(verb, words))
+    matches!(prepared.lookup, Lookup::Memcache(verb) if verbs::is_silent(verb, words))
 }

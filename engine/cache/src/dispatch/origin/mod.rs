@@ -126,6 +126,7 @@ fn follow_reload(cache: &mut Cache) {
             cache.shards.observers.invalidate_clients();
         }
         cache.fetches.use_origins();
+        cache.has_outside_keys = true;
     }
 }
 

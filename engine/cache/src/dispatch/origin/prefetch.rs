@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use hashbrown::HashSet;
+use interface::spec::Command;
+use interface::text::number;
 use keyspace::DATABASE_COUNT;
 
 use crate::dispatch::origin::gate::{self, KeyUse, only_key, runs_script};
 use crate::dispatch::{Cache, Context, origin};
 use crate::origins::Flight;
-use crate::spec::Command;
-use crate::text::number;
 
 /// The flights that a job has joined.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(crate) fn must_wait(cache: &mut Cache, cx: Context<'_>, prefetch: &mut Prefe
     prefetch
         .flights
         .iter()
-        .filter(|_| !cx.prepared.is(Command::Watch))
+        .filter(|_| !cx.prepared.is(Command::WATCH))
         .for_each(|flight| cache.fills().substitute(flight));
     false
 }
@@ -60,8 +60,8 @@ pub(crate) fn must_wait(cache: &mut Cache, cx: Context<'_>, prefetch: &mut Prefe
 /// The flights for the keys that a request reads, that are not cached, and that its job has not requested yet.
 pub(crate) fn missing_flights(cache: &mut Cache, cx: Context<'_>, prefetch: &Prefetch) -> Vec<Arc<Flight>> {
     let Context { client, prepared, .. } = cx;
-    if !prepared.is(Command::Exec) {
-        let wants_all = runs_script(prepared) || prepared.is(Command::Watch);
+    if !prepared.is(Command::EXEC) {
+        let wants_all = runs_script(prepared) || prepared.is(Command::WATCH);
         let mut keys = gate::template_keys(cache, cx);
         keys.retain(|(_, key, used)| {
             (wants_all || matches!(used, KeyUse::Read)) && !prefetch.asked.contains(&key.place.hash)
@@ -74,7 +74,7 @@ pub(crate) fn missing_flights(cache: &mut Cache, cx: Context<'_>, prefetch: &Pre
     for request in &queued {
         request.with(|request| {
             let prepared = cache.prepare(client, request);
-            let selected = prepared.is(Command::Select).then(|| number::parse(request.arg(1))).flatten();
+            let selected = prepared.is(Command::SELECT).then(|| number::parse(request.arg(1))).flatten();
             match selected.filter(|database| (0..DATABASE_COUNT as i64).contains(database)) {
                 Some(database) => cache.clients.get_mut(client).select(database as usize),
                 None => flights.extend(missing_flights(cache, Context::new(client, &prepared, request), prefetch)),

@@ -5,6 +5,10 @@
 //! the script yields, because a core that has lent its shards answers nothing.
 
 use bytes::Bytes;
+use interface::error::REPLY_EXCEEDS;
+use interface::modes::cache_mode;
+use interface::spec::{Command, flag};
+use interface::{CommandError, KEY_TOO_LONG, Verdict};
 use protocol::{Arg, LARGE_BULK_MIN, Reply, Request, Spliced, Version};
 use scripts::{Flag, Step};
 
@@ -13,14 +17,11 @@ use crate::dispatch::admission::Denial;
 use crate::dispatch::fetch::Fetch;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
 use crate::dispatch::{
-    Cache, Context, Job, KEY_TOO_LONG, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch,
-    full_accounts, monitor, notifications, owners, room, tracking,
+    Cache, Context, Job, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch, full_accounts,
+    monitor, notifications, owners, room, tracking,
 };
-use crate::error::{CommandError, REPLY_EXCEEDS};
-use crate::modes::cache_mode;
 use crate::scripting::Running;
 use crate::session::ClientIndex;
-use crate::spec::{Command, flag};
 use crate::stats::Incident;
 
 /// A `redis.call` with at most this many arguments keeps them in an array on the stack.
@@ -225,7 +226,7 @@ fn run_command(
             let start = reply.mark();
             cache.scripts.is_calling = true;
             // A command that gets here is admitted, if it writes.
-            let verdict = std::mem::replace(&mut cache.verdict, room::Verdict::Granted);
+            let verdict = std::mem::replace(&mut cache.verdict, Verdict::Granted);
             let outcome = execute::run_here(cache, ClientIndex::PROXY, command, &prepared, request, &mut reply);
             cache.scripts.is_calling = false;
             cache.verdict = verdict;

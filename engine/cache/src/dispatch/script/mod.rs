@@ -3,17 +3,16 @@
 pub(crate) mod calls;
 pub(crate) mod slow;
 
+use interface::modes::cache_mode;
+use interface::spec::Command;
+use interface::{Call, CommandError, Verdict};
 use protocol::Reply;
 use scripts::{Ending, Flag, Step};
 
 use self::slow::{Stop, YieldPolicy};
-use crate::dispatch::room::Verdict;
-use crate::dispatch::{Cache, Call, Context, Job, Outcome, admission, execute, owners, proxy, room};
-use crate::error::CommandError;
-use crate::modes::cache_mode;
+use crate::dispatch::{Cache, Context, Job, Outcome, admission, execute, owners, proxy, room};
 use crate::scripting::{Program, Reach, Running, key_count};
 use crate::session::{ClientIndex, OwnedRequest};
-use crate::spec::Command;
 use crate::wait::WaitReason;
 
 impl Cache {

@@ -15,6 +15,8 @@
 //! - A script continues after its client disconnects, so its writes are never left half done. Only a shutdown abandons
 //!   it, and then none of its writes is propagated or saved.
 
+use interface::CommandError;
+use interface::modes::cache_mode;
 use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Version};
 
@@ -23,8 +25,6 @@ use crate::dispatch::script::calls;
 use crate::dispatch::{
     Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, Outcome, TaskResult, blocking, exec, script,
 };
-use crate::error::CommandError;
-use crate::modes::cache_mode;
 use crate::scripting::{Running, SlowScript};
 use crate::session::ClientIndex;
 use crate::stats::Incident;

@@ -14,14 +14,13 @@ use std::cell::Cell;
 use std::sync::{Arc, Weak};
 
 use hashbrown::HashSet;
+use interface::spec::Command;
 use item::KEY_BYTES_MAX;
 use protocol::Request;
 
-use super::compute::keys_of;
+use super::long::keys_of;
 use crate::dispatch::prepared::Lookup;
 use crate::dispatch::{Cache, Context};
-
-use crate::spec::Command;
 use crate::wait::{self, Wait, WaitReason};
 
 /// A turn lasts for this fraction of the time that the writes have waited: at least a tick, and at most `TURN_US_MAX`.
@@ -72,7 +71,7 @@ impl Hold {
     }
 
     pub fn add_to(&self, cache: &mut Cache) {
-        cache.long.holds.add(self.clone());
+        cache.long_commands.holds.add(self.clone());
         cache.set_hold(WaitReason::Key, Some(Wait::new(WaitReason::Key)));
     }
 
@@ -157,9 +156,10 @@ impl Holds {
 #[cold]
 pub(in crate::dispatch) fn key_wait(cache: &Cache, cx: Context<'_>) -> Option<Wait> {
     cache.waits.hold(WaitReason::Key)?;
-    let holds_back = |command, request: Request<'_>| cache.long.holds.holds_back(command, request, cache.now.mono_us);
+    let holds_back =
+        |command, request: Request<'_>| cache.long_commands.holds.holds_back(command, request, cache.now.mono_us);
     match cx.prepared.lookup {
-        Lookup::Command(Command::Exec) => cache
+        Lookup::Command(Command::EXEC) => cache
             .clients
             .get(cx.client)
             .queued()
@@ -174,18 +174,18 @@ pub(in crate::dispatch) fn key_wait(cache: &Cache, cx: Context<'_>) -> Option<Wa
 #[cold]
 pub(in crate::dispatch) fn refresh_holds(cache: &mut Cache) {
     release_ended(cache);
-    cache.dataset.long.holds.activate(cache.dataset.now.mono_us);
+    cache.long_commands.holds.activate(cache.dataset.now.mono_us);
 }
 
 /// Removes the holds of the commands that have ended, and wakes what waits for them.
 pub(super) fn release_ended(cache: &mut Cache) {
-    if cache.dataset.long.holds.remove_ended(cache.dataset.now.mono_us) {
+    if cache.long_commands.holds.remove_ended(cache.dataset.now.mono_us) {
         cache.waits.wake(WaitReason::Key);
     }
-    if cache.long.holds.is_empty() {
+    if cache.long_commands.holds.is_empty() {
         cache.set_hold(WaitReason::Key, None);
     }
-    if let Some(until_us) = cache.long.holds.turns.iter().map(|(_, until_us)| *until_us).min() {
+    if let Some(until_us) = cache.long_commands.holds.turns.iter().map(|(_, until_us)| *until_us).min() {
         cache.waits.wake_at(WaitReason::Key, until_us);
     }
 }
@@ -206,7 +206,7 @@ mod tests {
         holds.activate(now_us);
         ["a", "b"].map(|key| {
             let args = ["SET", key, "a value"].map(|word| Arg::new(word.as_bytes()));
-            holds.holds_back(Some(Command::Set), Request::new(&args), now_us).is_some()
+            holds.holds_back(Some(Command::SET), Request::new(&args), now_us).is_some()
         })
     }
 

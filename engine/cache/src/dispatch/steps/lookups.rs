@@ -10,14 +10,14 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use interface::Found;
+use interface::spec::sort_pattern::SortPattern;
+use interface::steps::{PREFETCHED_KEYS, SLICE_BYTES, SLICE_KEYS, SplitIndex, Strings};
 use item::{KEY_BYTES_MAX, Key, Keyspace};
 use keyspace::{KeyLog, Stepper, Type};
 
-use super::SplitIndex;
-use super::strings::{PREFETCHED_KEYS, SLICE_BYTES, SLICE_KEYS, Strings};
 use crate::accounts::Account;
-use crate::dispatch::{Cache, Found};
-use crate::spec::sort_pattern::SortPattern;
+use crate::dispatch::Cache;
 
 /// The memory of a hash in `State::hashes`.
 const HASH_BYTES: usize = 16;

@@ -4,7 +4,7 @@ use item::Key;
 use protocol::Arg;
 
 use crate::memcache::Failure;
-use crate::spec::memcache::number::{self, Expiry};
+use crate::verbs::number::{self, Expiry};
 
 /// Maximum length of an opaque flag (`O` and its token), in bytes.
 const OPAQUE_BYTES_MAX: usize = 32;

@@ -14,14 +14,15 @@ mod flags;
 mod read;
 pub(super) mod write;
 
+use interface::Dataset;
 use item::{Key, Marks};
 use keyspace::Change;
 use protocol::Reply;
 
 use self::flags::Flags;
 use super::{Failure, MemcacheCall};
-use crate::dispatch::{Cache, Dataset};
-use crate::spec::memcache::Meta;
+use crate::dispatch::Cache;
+use crate::verbs::Meta;
 
 pub(super) fn run(
     cache: &mut Cache,

@@ -8,7 +8,7 @@ use protocol::memcache::encode_key;
 
 use super::answer::{self, Facts};
 use super::{Flags, number, set_state};
-use crate::dispatch::{Cache, Dataset};
+use crate::dispatch::Cache;
 use crate::memcache::Failure;
 use crate::memcache::retrieve::{count, string};
 
@@ -64,9 +64,9 @@ pub(super) fn get(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -
     if reply.is_over_limit() { Err(Failure::OOM_REPLYING) } else { Ok(()) }
 }
 
-pub(super) fn debug(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let (key, (was_used, idle_s)) = (&flags.key, uses(dataset, flags));
-    let Some(text) = string(dataset.shards.peek(key)) else {
+pub(super) fn debug(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let (key, (was_used, idle_s)) = (&flags.key, uses(cache, flags));
+    let Some(text) = string(cache.shards.peek(key)) else {
         reply.memcache_line(b"EN");
         return Ok(());
     };
@@ -80,7 +80,7 @@ pub(super) fn debug(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<
 }
 
 /// Whether the item was accessed recently, and a lower bound of its idle time in seconds.
-fn uses(dataset: &Dataset, flags: &Flags<'_>) -> (bool, u64) {
-    let was_used = dataset.shards.peek_stored(&flags.key).is_some_and(|item| item.frequency > 0);
-    (was_used, if dataset.shards.has_overlay() { 0 } else { dataset.shards.idle_s(&flags.key).unwrap_or(0) })
+fn uses(cache: &Cache, flags: &Flags<'_>) -> (bool, u64) {
+    let was_used = cache.shards.peek_stored(&flags.key).is_some_and(|item| item.frequency > 0);
+    (was_used, if cache.shards.has_overlay() { 0 } else { cache.shards.idle_s(&flags.key).unwrap_or(0) })
 }

@@ -29,23 +29,26 @@ mod tracking;
 #[cfg(test)]
 mod zipf;
 
-use crate::config::CacheSettings;
+use interface::config::CacheSettings;
 
 pub(crate) use detection::{Crossing, Detection};
 pub use report::{HotAlert, HotReport, TrackingReport};
-pub(crate) use top::COUNT_MAX;
+pub use top::COUNT_MAX;
 pub use top::HotKey;
+pub use tracking::Slots;
 pub(crate) use tracking::Tracking;
+pub use tracking::TrackingOptions;
 pub use tracking::{Cost, ResourceUsage};
-pub(crate) use tracking::{Slots, TrackingOptions};
 
 /// The maximum number of keys counted per request.
 pub(crate) const KEYS_PER_REQUEST_MAX: usize = 64;
 
 /// The hot key state of one core.
 #[derive(Debug)]
-pub(crate) struct HotKeys {
+pub struct HotKeys {
+    /// The sampling that is always on.
     pub detection: Detection,
+    /// The measurement that HOTKEYS START has begun.
     pub tracking: Option<Box<Tracking>>,
     /// The sequence number of the last HOTKEYS START, STOP or RESET applied on this core. Those commands can reach a
     /// core out of order, and older ones are then ignored.

@@ -16,13 +16,13 @@
 use item::Keyspace;
 
 /// The maximum number of keys.
-pub(crate) const COUNT_MAX: usize = 64;
+pub const COUNT_MAX: usize = 64;
 /// The maximum number of bytes stored of a key's name.
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// A key's name, possibly truncated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Name {
+pub struct Name {
     /// The key's database.
     pub keyspace: Keyspace,
     bytes: [u8; SHOWN_BYTES_MAX],
@@ -51,7 +51,7 @@ impl Name {
 
 /// One of the heaviest keys.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The key.
     pub name: Name,
     /// Requests per second at the end of the last window; 0 until then.
@@ -62,7 +62,7 @@ pub(crate) struct Entry {
 
 /// The heaviest keys.
 #[derive(Debug)]
-pub(crate) struct Top {
+pub struct Top {
     count_max: usize,
     /// A lower bound of all weights while the list is full.
     floor: u64,

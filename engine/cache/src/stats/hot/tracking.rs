@@ -30,7 +30,7 @@ const WORD_BITS: usize = u64::BITS as usize;
 
 /// A set of slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Slots(Box<[u64; SLOT_COUNT as usize / WORD_BITS]>);
+pub struct Slots(Box<[u64; SLOT_COUNT as usize / WORD_BITS]>);
 
 impl Slots {
     /// The empty set.
@@ -65,7 +65,7 @@ impl Slots {
 
 /// The options of HOTKEYS START.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TrackingOptions {
+pub struct TrackingOptions {
     /// Rank keys by CPU time.
     pub cpu: bool,
     /// Rank keys by network bytes.
@@ -147,7 +147,7 @@ impl Ranking {
 
 /// One tracking session, from HOTKEYS START on.
 #[derive(Debug)]
-pub(crate) struct Tracking {
+pub struct Tracking {
     /// The options of the session.
     pub options: TrackingOptions,
     /// When the session started, in Unix milliseconds.

@@ -95,7 +95,7 @@ impl Endpoints {
                 let renames = self.process.live.settings().rename_command.clone();
                 Ok(json(&keys::lists(&self.keys.get(KEYS_FRESH, collect).await?, &login, &renames)))
             }
-            "/api/advice" => match keys::log_in(self, &request.headers, peer)?.missing_rule(Command::PinionAdvise) {
+            "/api/advice" => match keys::log_in(self, &request.headers, peer)?.missing_rule(Command::PINION_ADVISE) {
                 None => Ok(json(&*self.samples.borrow().advice)),
                 Some(rule) => Err((StatusCode::FORBIDDEN, format!("this user lacks the ACL rule {rule}\n"))),
             },

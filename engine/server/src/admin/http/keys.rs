@@ -86,11 +86,11 @@ pub(super) fn lists(reports: &[KeyReport], login: &Login, renames: &Renames) -> 
         duration_us: client.waited_us,
     });
     KeyLists {
-        hot_keys: permitted(login, renames, Command::HotkeysTop, hot),
-        largest_keys: permitted(login, renames, Command::PinionBigkeys, largest),
-        slow_commands: permitted(login, renames, Command::SlowlogGet, slow),
-        clients: permitted(login, renames, Command::ClientList, clients(reports).into_iter()),
-        waiting_clients: permitted(login, renames, Command::ClientList, waiting),
+        hot_keys: permitted(login, renames, Command::HOTKEYS_TOP, hot),
+        largest_keys: permitted(login, renames, Command::PINION_BIGKEYS, largest),
+        slow_commands: permitted(login, renames, Command::SLOWLOG_GET, slow),
+        clients: permitted(login, renames, Command::CLIENT_LIST, clients(reports).into_iter()),
+        waiting_clients: permitted(login, renames, Command::CLIENT_LIST, waiting),
     }
 }
 

@@ -1,0 +1,86 @@
+//! The table of the functions that run commands, which is filled once at startup.
+
+use std::sync::OnceLock;
+
+use interface::spec::{self, Spec, flag};
+use interface::{Call, Dataset, Family};
+use protocol::Reply;
+
+use crate::dispatch::{Cache, FinishReply, Outcome};
+
+/// A command whose function may use its whole core.
+pub type CoreCommand = (Spec, fn(&mut Cache, &Call<'_>, &mut Reply<'_>) -> Outcome);
+
+/// Lists `CoreCommand`s, one per line: `module::{SPEC, function};`. A function takes a `&mut Cache` or `&mut Dataset`.
+#[macro_export]
+macro_rules! core_commands {
+    ($($($module:ident::)+{$spec:ident, $function:ident};)*) => {
+        &[$(($crate::dispatch::with_owner_flag($($module::)+$spec, $($module::)+$function), |cache, call, reply| {
+            let start = reply.mark();
+            let result = $($module::)+$function(cache, call, reply);
+            $crate::dispatch::FinishReply::finish_reply(result, cache, call, reply, start)
+        })),*]
+    };
+}
+
+/// Runs a command. A table of these is used instead of one `match`: with all functions inlined there, every call would
+/// pay for the registers and stack frame of the largest.
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    Data(interface::Handler),
+    Core(fn(&mut Cache, &Call<'_>, &mut Reply<'_>) -> Outcome),
+}
+
+static HANDLERS: OnceLock<Vec<Handler>> = OnceLock::new();
+
+/// Registers the commands of the process. Only the first call has an effect.
+pub fn register(families: &[&'static Family], lists: &[&'static [CoreCommand]]) {
+    HANDLERS.get_or_init(|| {
+        let of_families = families.iter().flat_map(|it| it.commands).map(|(spec, run)| (spec, Handler::Data(*run)));
+        let of_lists = lists.iter().copied().flatten().map(|(spec, run)| (spec, Handler::Core(*run)));
+        let (specs, handlers): (Vec<_>, Vec<_>) = of_families.chain(of_lists).unzip();
+        let mut by_index = Vec::from_iter(spec::register(&specs).into_iter().zip(handlers));
+        by_index.sort_unstable_by_key(|(command, _)| command.index());
+        by_index.into_iter().map(|(_, handler)| handler).collect()
+    });
+}
+
+/// The handlers, indexed by `Command`.
+pub(super) fn all() -> &'static [Handler] {
+    HANDLERS.get().expect("the program has registered its commands")
+}
+
+/// What a command's function takes.
+pub trait Receiver {
+    /// True if it is more than the data.
+    const IS_CACHE: bool;
+}
+
+impl Receiver for Cache {
+    const IS_CACHE: bool = true;
+}
+
+impl Receiver for Dataset {
+    const IS_CACHE: bool = false;
+}
+
+/// Adds `flag::NEEDS_OWNER` if the function takes the `Cache`, unless the command has `flag::USES_ONLY_SESSION`.
+pub const fn with_owner_flag<T: Receiver, R>(spec: Spec, _: fn(&mut T, &Call<'_>, &mut Reply<'_>) -> R) -> Spec {
+    let needs_owner = T::IS_CACHE && spec.flags & flag::USES_ONLY_SESSION == 0;
+    Spec { flags: spec.flags | if needs_owner { flag::NEEDS_OWNER } else { 0 }, ..spec }
+}
+
+impl Cache {
+    /// Runs the handler of `call`'s command.
+    #[inline]
+    pub(crate) fn perform(&mut self, call: &Call<'_>, reply: &mut Reply<'_>) -> Outcome {
+        debug_assert!(call.command.spec().keys.is_empty() || self.is_replaying() == self.is_replicated(call));
+        match self.handlers[call.command.index()] {
+            Handler::Data(run) => {
+                let start = reply.mark();
+                run(self, call, reply).finish_reply(self, call, reply, start)
+            }
+            Handler::Core(run) => run(self, call, reply),
+        }
+    }
+}

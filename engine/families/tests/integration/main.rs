@@ -1,0 +1,7 @@
+//! Tests of what holds for every registered command.
+
+mod accesses;
+mod reference;
+mod renames;
+mod syntax;
+mod table;
