@@ -283,7 +283,7 @@ pub(super) fn reply_scan(
     let word = match kind {
         Type::Hash => "novalues",
         Type::SortedSet => "noscores",
-        Type::Set | Type::List | Type::String | Type::Stream => "",
+        Type::Set | Type::List | Type::String | Type::Stream | Type::Module(_) => "",
     };
     let now_ms = dataset.now.unix_ms;
     let elements = dataset.elements(&call.key(), kind)?;

@@ -22,7 +22,7 @@ pub mod string;
 pub mod zset;
 
 /// What this crate registers.
-pub static FAMILY: Family = Family { commands: COMMANDS };
+pub static FAMILY: Family = Family { commands: COMMANDS, module: None };
 
 const COMMANDS: &[(Spec, Handler)] = commands! {
     string::{GET, get};

@@ -61,7 +61,8 @@ impl Options {
                 let count = usize::try_from(count).ok().filter(|&count| count > 0).ok_or(CommandError::SYNTAX)?;
                 options.count = count.min(COUNT_MAX);
             } else if word.is_none() && name.eq_ignore_ascii_case(b"type") {
-                if !TYPES.iter().any(|name| value.eq_ignore_ascii_case(name.as_bytes())) {
+                let modules = keyspace::module_types().iter().map(|it| it.identity().name);
+                if !TYPES.iter().copied().chain(modules).any(|name| value.eq_ignore_ascii_case(name.as_bytes())) {
                     let name = String::from_utf8_lossy(value);
                     return Err(CommandError::new(format!("ERR unknown type name '{name}'")));
                 }

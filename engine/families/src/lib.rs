@@ -1,7 +1,7 @@
 //! pinion-families: the list of the server's command families.
 #![forbid(unsafe_code)]
 
-use interface::Family;
+use interface::{Family, Module};
 
 /// The families that see only data, one per line.
 #[rustfmt::skip]
@@ -12,5 +12,18 @@ const FAMILIES: &[&Family] = &[
 /// Registers all commands. Call it before settings or users are parsed, and before a `Cache` is created. Further calls
 /// do nothing.
 pub fn register() {
+    register_modules();
     cache::register(FAMILIES, &[cache::COMMANDS, admin::COMMANDS]);
+}
+
+/// Registers only the modules and their value types, for a program that reads RDB data. It links no command.
+pub fn register_modules() {
+    const MODULES: [Option<&Module>; FAMILIES.len()] = {
+        let (mut modules, mut at) = ([None; _], 0);
+        while at < FAMILIES.len() {
+            (modules[at], at) = (FAMILIES[at].module, at + 1);
+        }
+        modules
+    };
+    interface::register_modules(&MODULES);
 }

@@ -28,4 +28,4 @@ pub use dataset::collections::{reply_value, with_names};
 pub use dataset::strings::{Found, Text, source_of, value_of};
 pub use dataset::{Dataset, ReadCounts, Verdict, payload, steps};
 pub use error::CommandError;
-pub use family::{Family, Handler, IntoResult, container, help};
+pub use family::{Family, Handler, IntoResult, Module, Sample, categories, container, help, modules, register_modules};

@@ -10,7 +10,7 @@
 //!   rdb       the RDB format
 //!     |
 //!     v
-//!   values    collections, packed or as tables, and the edits on their elements
+//!   values    collections, packed or as tables, the open value type, and their edits
 //!     |
 //!     v
 //!   route, cores, random
@@ -56,6 +56,7 @@ pub use sparse::shrink_if_sparse;
 pub use stepper::{BYTES_PER_WORK, LOOKUP_WORK, STEP_BYTES, Stepper};
 pub use values::{
     Builder, Built, Consumer, Delivery, ENTRY_EDIT_WORK, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,
-    Group as ConsumerGroup, Lifetime, Outcome, PackingLimits, Pending, Producers, RELEASED, Retention, Score, Shared,
-    Source, Stream, StreamEdit, StreamId, Type, pack, sort_members,
+    FLAT_BYTES_MAX, FieldReader, FieldWriter, Group as ConsumerGroup, Identity, Lifetime, ModuleChange, ModuleEdit,
+    ModuleType, ModuleValue, Outcome, PackingLimits, Pages, Pending, Producers, RELEASED, Retention, Score,
+    SendCommand, Shared, Source, Stream, StreamEdit, StreamId, Type, module_types, pack, register_types, sort_members,
 };

@@ -314,7 +314,7 @@ impl CollectionOp {
             }
             Type::Set => self.apply_to_set(fields),
             Type::SortedSet => self.apply_to_sorted_set(fields),
-            Type::Hash | Type::String | Type::Stream => self.apply_to_hash(fields, now_ms),
+            Type::Hash | Type::String | Type::Stream | Type::Module(_) => self.apply_to_hash(fields, now_ms),
         }
     }
 
@@ -615,5 +615,6 @@ pub fn edit(fields: &mut Fields, edit: &Edit<'_>) {
         }
         EditOp::Purge => fields.retain(|_, field| is_alive(field)),
         EditOp::Stream(ops) => streams::edit(fields, ops),
+        EditOp::Module(_) => unreachable!("the model has no module values"),
     }
 }

@@ -358,8 +358,13 @@ impl<'a> Reply<'a> {
         if encoded.len() <= COPIED_BYTES_MAX {
             return self.raw(&encoded);
         }
+        self.raw_shared(encoded.into());
+    }
+
+    /// Like `raw`, for bytes that go out by reference. They must not be empty.
+    pub fn raw_shared(&mut self, mut value: Bytes) {
         // A spliced value needs a byte after it to keep its position.
-        let (mut value, at) = (Bytes::from(encoded), self.bytes.len());
+        let at = self.bytes.len();
         self.bytes.extend(value.last());
         value.truncate(value.len() - 1);
         self.spliced_bytes += value.len();

@@ -34,6 +34,11 @@ impl Span {
     }
 }
 
+/// The first byte of a packed value that has a module type.
+pub const MODULE_MARK: u8 = 0x0F;
+/// So many bytes of such a value give its type. They are readable whether or not it is compressed.
+pub const MODULE_HEADER_BYTES: usize = 4;
+
 /// The meaning of a record's value bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -52,6 +57,8 @@ pub enum Kind {
     Object = 5,
     /// A compressed string.
     Compressed = 6,
+    /// The header of a module value, followed by the whole value in compressed form.
+    CompressedModule = 7,
 }
 
 impl Kind {
@@ -66,7 +73,7 @@ impl Kind {
     pub const fn class(self) -> Class {
         match self {
             Kind::Compressed | Kind::Dead | Kind::Inline | Kind::Stub => Class::String,
-            Kind::Packed | Kind::PackedStub => Class::Packed,
+            Kind::Packed | Kind::PackedStub | Kind::CompressedModule => Class::Packed,
             Kind::Object => Class::Object,
         }
     }
@@ -167,6 +174,7 @@ impl Header {
             4 => Some(Kind::PackedStub),
             5 => Some(Kind::Object),
             6 => Some(Kind::Compressed),
+            7 => Some(Kind::CompressedModule),
             _ => None,
         }
     }

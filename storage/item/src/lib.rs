@@ -47,7 +47,7 @@ pub mod work;
 
 pub use draft::Draft;
 pub use fields::{BLOCK_BYTES_MAX, Block, Class, Fields};
-pub use header::{Header, Kind, Span};
+pub use header::{Header, Kind, MODULE_HEADER_BYTES, MODULE_MARK, Span};
 pub use key::{Key, KeyPlace, Keyspace};
 pub use marks::{Ban, Fill, Marks, TAGS_MAX, Tag};
 pub use record::{Record, RecordError};

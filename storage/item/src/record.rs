@@ -127,13 +127,22 @@ impl<'a> Record<'a> {
     /// Whether `value` has to be decompressed.
     #[inline]
     pub fn is_compressed(self) -> bool {
-        self.header.kind() == Some(Kind::Compressed)
+        matches!(self.header.kind(), Some(Kind::Compressed | Kind::CompressedModule))
     }
 
-    /// Marks the inline string of the record at the start of `bytes` as compressed.
+    /// The part of a compressed `value` that decompresses to the plain value.
+    #[inline]
+    pub fn compressed_value(self) -> &'a [u8] {
+        let start = if self.header.kind() == Some(Kind::CompressedModule) { crate::MODULE_HEADER_BYTES } else { 0 };
+        self.value().get(start..).unwrap_or_default()
+    }
+
+    /// Marks the inline value of the record at the start of `bytes` as compressed.
     pub fn mark_compressed(bytes: &mut [u8]) {
         if let Some(header) = Header::read(bytes) {
-            bytes[..HEADER_BYTES].copy_from_slice(&header.with_kind(Kind::Compressed).to_bytes());
+            let is_string = header.kind().is_none_or(|kind| kind.class() == crate::Class::String);
+            let kind = if is_string { Kind::Compressed } else { Kind::CompressedModule };
+            bytes[..HEADER_BYTES].copy_from_slice(&header.with_kind(kind).to_bytes());
         }
     }
 

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use client::{Value, encode};
 use item::Marks;
 use keyspace::rdb::{DecodeOptions, Decoder};
-use keyspace::{Built, Elements, PackingLimits, Stream, StreamId, Type};
+use keyspace::{Built, Elements, PackingLimits, Pages, Stream, StreamId, Type};
 
 use super::peer::{Key, Peer};
 use crate::failure::Failure;
@@ -111,14 +111,21 @@ impl Entry {
 fn digest(value: &Built) -> Option<u64> {
     value.elements().map(digest_elements).or_else(|| match value {
         Built::String(bytes) => Some(hash(bytes)),
-        Built::Object(object) => Stream::of_object(&**object).map(digest_stream),
-        Built::Empty | Built::Packed(_) => None,
+        Built::Packed(bytes) => Some(hash((Type::Module(0), bytes))),
+        Built::Object(object) => {
+            Stream::of_object(&**object).map(digest_stream).or_else(|| Pages::of_object(&**object).map(digest_pages))
+        }
+        Built::Empty => None,
     })
+}
+
+fn digest_pages(pages: &Pages) -> u64 {
+    pages.parts(0..pages.body_bytes()).fold(hash(&pages.head), |digest, part| hash((digest, part)))
 }
 
 /// The order of the elements counts only in a list.
 fn digest_elements(elements: Elements<'_>) -> u64 {
-    let (mut sum, mut position) = (hash(elements.kind() as u8), 0);
+    let (mut sum, mut position) = (hash(elements.kind()), 0);
     elements.each(0, |element| {
         position += u64::from(elements.kind() == Type::List);
         sum = sum.wrapping_add(hash((position, element.name, element.value, element.expires_at_ms)));

@@ -148,11 +148,12 @@ impl Inspection {
     fn check_modules(&mut self, source: &mut Peer) -> Result<(), Failure> {
         let names =
             source.call(&["MODULE", "LIST"])?.items().iter().map(|it| text_field(it, "name")).collect::<Vec<_>>();
-        // These are built in, and keep nothing outside of keys.
-        for name in names.iter().filter(|name| !["vectorset", "lua"].contains(&name.as_str())) {
-            let text = format!(
-                "The module {name} is loaded. Pinion has no modules, and drops what they keep outside of keys."
-            );
+        // Redis has the first two built in, and they keep nothing outside of keys.
+        let is_known =
+            |name: &str| ["vectorset", "lua"].contains(&name) || self.limits.contains(&format!("module:name={name},"));
+        for name in Vec::from_iter(names.iter().filter(|name| !is_known(name))) {
+            let text =
+                format!("The module {name} is loaded. Pinion lacks it, and drops what it keeps outside of keys.");
             self.add(Effect::Differs, "modules", text);
         }
         Ok(())
@@ -242,7 +243,7 @@ impl Inspection {
             let (kind, size) = (kind.as_str().unwrap_or("none"), size.as_integer().unwrap_or(0).unsigned_abs());
             let mut length = || source.call(&[b"STRLEN", *key]).map(|it| it.as_integer().unwrap_or(0).unsigned_abs());
             let problem = match kind {
-                _ if !TYPES.contains(&kind) => format!("the type {}, which Pinion lacks", printable(kind.as_bytes())),
+                _ if !self.has_type(kind) => format!("the type {}, which Pinion lacks", printable(kind.as_bytes())),
                 _ if key.len() > KEY_BYTES_MAX => format!("a name above the limit of {}", bytes(KEY_BYTES_MAX as u64)),
                 "string" if size > maxmemory / 8 && length()? > maxmemory / 8 => {
                     format!("a string above {}, an eighth of Pinion's maxmemory", bytes(maxmemory / 8))
@@ -254,6 +255,11 @@ impl Inspection {
         }
         self.key_count += keys.len() as u64;
         Ok(())
+    }
+
+    fn has_type(&self, name: &str) -> bool {
+        let of_modules = self.limits.lines().find_map(|line| line.strip_prefix("pinion_module_types:"));
+        TYPES.contains(&name) || of_modules.is_some_and(|list| list.split(',').any(|it| it == name))
     }
 
     fn check_totals(&mut self, target: &Target) -> Result<(), Failure> {

@@ -233,7 +233,7 @@ fn reply_hello(id: u64, mode: &str, role: &str, reply: &mut Reply<'_>) {
         reply.bulk(value.as_bytes());
     }
     reply.bulk(b"modules");
-    reply.array(0);
+    crate::server::module::reply_modules(reply);
 }
 
 fn parse_version(text: &[u8]) -> Result<Version, CommandError> {
@@ -303,13 +303,17 @@ mod tests {
     #[test]
     fn hello_selects_the_protocol_version() {
         let fields = "'server' 'redis' 'version' '7.4.0'";
-        let rest = "'mode' 'standalone' 'role' 'master' 'modules' []";
+        let [rest2, rest3] = ["HELLO 2", "HELLO 3"].map(|hello| {
+            let mut rig = rig::Rig::new();
+            rig.run(hello);
+            format!("'mode' 'standalone' 'role' 'master' 'modules' {}", rig.run("MODULE LIST"))
+        });
         check(&[
-            ("HELLO", &format!("[{fields} 'proto' :2 'id' :1 {rest}]")),
-            ("HELLO 3", &format!("{{{fields} 'proto' :3 'id' :1 {rest}}}")),
+            ("HELLO", &format!("[{fields} 'proto' :2 'id' :1 {rest2}]")),
+            ("HELLO 3", &format!("{{{fields} 'proto' :3 'id' :1 {rest3}}}")),
             ("GET none", "null"),
-            ("HELLO", &format!("{{{fields} 'proto' :3 'id' :1 {rest}}}")),
-            ("HELLO 2", &format!("[{fields} 'proto' :2 'id' :1 {rest}]")),
+            ("HELLO", &format!("{{{fields} 'proto' :3 'id' :1 {rest3}}}")),
+            ("HELLO 2", &format!("[{fields} 'proto' :2 'id' :1 {rest2}]")),
             ("GET none", "nil"),
             ("HELLO 4", "-NOPROTO unsupported protocol version"),
             ("HELLO 1", "-NOPROTO unsupported protocol version"),

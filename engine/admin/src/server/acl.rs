@@ -4,7 +4,7 @@ use cache::acl::{LogEntry, UserChange, UserEdit, hex};
 use cache::dispatch::{Cache, Effect, Job, Outcome, access};
 use interface::config::PubsubDefault;
 use interface::spec::keys::is_any;
-use interface::spec::{Command, Spec, category, flag};
+use interface::spec::{Command, Spec, flag};
 use interface::text::number;
 use interface::{Call, CommandError};
 pub(crate) use interface::{container, help};
@@ -180,9 +180,9 @@ pub(crate) const ACL_CAT: Spec = Spec {
 
 pub(crate) fn cat(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let names: Vec<&str> = match optional_arg(call)? {
-        None => category::NAMES.iter().map(|(_, name)| &name[1..]).collect(),
+        None => interface::categories().map(|(_, name)| &name[1..]).collect(),
         Some(wanted) => {
-            let found = category::NAMES.iter().find(|(_, name)| name.as_bytes()[1..].eq_ignore_ascii_case(wanted));
+            let found = interface::categories().find(|(_, name)| name.as_bytes()[1..].eq_ignore_ascii_case(wanted));
             let Some((bit, _)) = found else {
                 return Err(CommandError::new(format!(
                     "ERR Unknown category '{:.128}'",

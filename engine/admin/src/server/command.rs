@@ -1,6 +1,7 @@
 //! COMMAND, which describes the command table to client libraries, and the HELP subcommand of every container.
 
 use cache::dispatch::Cache;
+use interface::Module;
 pub(crate) use interface::help;
 use interface::spec::{Command, Keys, Spec, category, flag, syntax};
 use interface::steps::{Cost, reply_in_steps};
@@ -147,12 +148,13 @@ fn filtered(cache: &Cache, kind: &[u8], value: &[u8]) -> Result<Vec<&'static str
     if kind.eq_ignore_ascii_case(b"pattern") {
         Ok(names.filter(|name| glob::matches(value, name.as_bytes(), Case::Ignored)).collect())
     } else if kind.eq_ignore_ascii_case(b"aclcat") {
-        let bit = category::NAMES.iter().find(|(_, name)| name.as_bytes()[1..].eq_ignore_ascii_case(value));
-        let bit = bit.map_or(0, |(bit, _)| *bit);
+        let bit = interface::categories().find(|(_, name)| name.as_bytes()[1..].eq_ignore_ascii_case(value));
+        let bit = bit.map_or(0, |(bit, _)| bit);
         let all = cache.settings.rename_command.enabled();
         Ok(all.filter(|command| command.spec().all_categories() & bit != 0).map(|command| command.name()).collect())
     } else if kind.eq_ignore_ascii_case(b"module") {
-        Ok(Vec::new())
+        let is_its = |command: &Command| Module::of(command.spec()).is_some_and(|it| it.name.as_bytes() == value);
+        Ok(cache.settings.rename_command.enabled().filter(is_its).map(Command::name).collect())
     } else {
         Err(CommandError::SYNTAX)
     }
@@ -172,7 +174,7 @@ fn reply_info(command: Command, reply: &mut Reply<'_>) {
         [spec.keys.first, spec.keys.last, spec.keys.step]
     };
     range.into_iter().for_each(|number| reply.integer(i64::from(number)));
-    reply_names(category::NAMES, spec.all_categories(), reply);
+    reply_names(&Vec::from_iter(interface::categories()), spec.all_categories(), reply);
     reply.array(spec.tips.len());
     spec.tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
     reply_key_specifications(spec, reply);

@@ -3,7 +3,7 @@
 //!
 //! Absent on purpose: a stream's consumer groups, which Redis omits too.
 
-use keyspace::{Element, Elements, Stream, StreamId, Type};
+use keyspace::{Element, Elements, ModuleValue, Stream, StreamId, Type};
 use l1::Item;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -14,10 +14,23 @@ pub(crate) fn digest_of(item: &Item<'_>, now_ms: u64) -> u128 {
             Elements::of_any(item).map(|elements| of_elements(elements, now_ms))
         }
         Some(Type::Stream) => Stream::of(item).map(of_stream),
+        Some(Type::Module(_)) => Some(of_module(ModuleValue::of_item(item))),
         Some(Type::String) | None => None,
     };
     let value = value.unwrap_or_else(|| xxh3_128(item.value.bytes()));
     value ^ if item.record.expires_at_ms().is_some() { xxh3_128(b"deadline") } else { 0 }
+}
+
+fn of_module(value: ModuleValue<'_>) -> u128 {
+    let mut hash = Xxh3::new();
+    match value {
+        ModuleValue::Flat(content) => hash.update(content),
+        ModuleValue::Paged(pages) => {
+            hash.update(&pages.head);
+            pages.parts(0..pages.body_bytes()).for_each(|part| hash.update(part));
+        }
+    }
+    hash.digest128()
 }
 
 fn of_elements(elements: Elements<'_>, now_ms: u64) -> u128 {

@@ -342,8 +342,12 @@ fn cpu(_: &Cache, report: &Report, text: &mut String) -> fmt::Result {
 }
 
 /// There are no modules, so the section has a title only.
-fn modules(_: &Cache, _: &Report, _: &mut String) -> fmt::Result {
-    Ok(())
+fn modules(_: &Cache, _: &Report, text: &mut String) -> fmt::Result {
+    for interface::Module { name, version, .. } in interface::modules() {
+        write!(text, "module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]\r\n")?;
+    }
+    let types = Vec::from_iter(keyspace::module_types().iter().map(|it| it.identity().name));
+    write!(text, "pinion_module_types:{}\r\n", types.join(","))
 }
 
 fn commandstats(_: &Cache, report: &Report, text: &mut String) -> fmt::Result {

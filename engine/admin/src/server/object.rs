@@ -117,6 +117,7 @@ pub(crate) fn refcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply
 pub(crate) fn encoding_of(item: &Item<'_>, is_edited: bool, list_size: PackingLimits) -> &'static str {
     let elements = match Type::of(item) {
         Some(Type::Stream) => return "stream",
+        Some(Type::Module(_)) => return "raw",
         Some(kind @ (Type::Hash | Type::Set | Type::SortedSet | Type::List)) => Elements::of(item, kind),
         Some(Type::String) | None => None,
     };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use interface::spec::{COMMANDS_MAX, Command, absent, category};
+use interface::spec::{COMMANDS_MAX, Command, absent};
 
 use crate::acl::pattern::Pattern;
 
@@ -202,7 +202,7 @@ impl Selector {
     /// Applies a lower-case rule that starts with `+` or `-`.
     fn apply_command_rule(&mut self, rule: String) -> Result<(), &'static str> {
         let (is_allowed, name) = (rule.starts_with('+'), &rule[1..]);
-        if let Some((bit, _)) = category::NAMES.iter().find(|(_, known)| *known == name) {
+        if let Some((bit, _)) = interface::categories().find(|(_, known)| *known == name) {
             let members = Command::all().iter().filter(|command| command.spec().all_categories() & bit != 0);
             members.for_each(|command| self.set_command(*command, is_allowed));
         } else if let Some(command) = Command::by_full_name(name.as_bytes()) {

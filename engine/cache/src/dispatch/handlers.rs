@@ -33,10 +33,10 @@ pub(super) enum Handler {
 
 static HANDLERS: OnceLock<Vec<Handler>> = OnceLock::new();
 
-/// Registers the commands of the process. Only the first call has an effect.
+/// Registers the commands of the process, after its modules. Only the first call has an effect.
 pub fn register(families: &[&'static Family], lists: &[&'static [CoreCommand]]) {
     HANDLERS.get_or_init(|| {
-        let of_families = families.iter().flat_map(|it| it.commands).map(|(spec, run)| (spec, Handler::Data(*run)));
+        let of_families = families.iter().flat_map(|it| it.specs()).map(|(spec, run)| (spec, Handler::Data(run)));
         let of_lists = lists.iter().copied().flatten().map(|(spec, run)| (spec, Handler::Core(*run)));
         let (specs, handlers): (Vec<_>, Vec<_>) = of_families.chain(of_lists).unzip();
         let mut by_index = Vec::from_iter(spec::register(&specs).into_iter().zip(handlers));

@@ -163,7 +163,9 @@ fn transfer(dataset: &mut Dataset, from: &Key<'_>, to: &Key<'_>) -> Result<bool,
 /// Copies an item. Returns false if the source does not exist.
 fn duplicate(dataset: &mut Dataset, call: &Call<'_>, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
     let mut copied = None;
-    if let Some(source @ Source::Large(value)) = dataset.shards.peek_stored(from).as_ref().and_then(Source::of_large) {
+    if let Some(source @ (Source::Large(value) | Source::Flat(value))) =
+        dataset.shards.peek_stored(from).as_ref().and_then(Source::of_large)
+    {
         let copy = dataset.steps(call).compute(&[source], value.len() / BYTES_PER_WORK, |sources, stepper| {
             let mut copy = Vec::with_capacity(sources[0].bytes().len());
             stepper.extend(&mut copy, sources[0].bytes(), 0);

@@ -80,6 +80,14 @@ impl LargeValues {
 /// Runs encoded commands on the target. With `must_exist`, fails if the key was missing before them.
 fn apply(target: &mut Link<'_>, key: &[u8], commands: &[u8], mut must_exist: bool) -> Result<(), Error> {
     let (mut reader, mut command, mut left) = (Reader::new(commands), RawCommand::default(), commands.len());
+    // One command that builds a whole value needs no transaction, and so the target can run it in steps.
+    if !must_exist && left > BATCH_BYTES_MAX {
+        command.read(&mut reader)?;
+        if command.consumed() == left {
+            return target.call(command.args()).map(drop);
+        }
+        reader = Reader::new(commands);
+    }
     while left > 0 {
         target.send(["MULTI"]);
         target.send([&b"EXISTS"[..], key]);

@@ -430,7 +430,7 @@ impl Loader {
         let key = String::from_utf8_lossy(key).escape_debug().to_string();
         if self.module_values == ModuleValues::Refuse {
             return Err(format!(
-                "{} has a value of the module type {name}, in key \"{key}\", and modules are not supported; \
+                "{} has a value of the module type {name}, in key \"{key}\", which Pinion cannot read; \
                  --module-values skip ignores such values",
                 self.path.display()
             ));

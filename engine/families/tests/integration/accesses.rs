@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use interface::Module;
 use interface::spec::{Command, Spec, flag, syntax};
 use rig::Rig;
 
@@ -34,7 +35,10 @@ fn examples() -> Vec<(&'static Spec, Vec<&'static str>)> {
     let mut examples = Vec::new();
     for spec in Command::all().iter().map(|command| command.spec()).filter(|spec| !spec.keys.is_empty()) {
         let mut keys = KEYS.into_iter().cycle();
-        let words = syntax::example(spec, &mut || keys.next().unwrap());
+        let words = syntax::example(spec, &mut |argument| match argument.kind {
+            syntax::Kind::Key => keys.next(),
+            _ => Module::of(spec)?.sample.values(argument.name).first().copied(),
+        });
         for condition in ["NX", "XX", "GT"].into_iter().filter(|it| spec.syntax.contains(it)) {
             examples.extend((2..=words.len()).map(|at| (spec, [&words[..at], &[condition], &words[at..]].concat())));
         }
@@ -48,8 +52,10 @@ fn examples() -> Vec<(&'static Spec, Vec<&'static str>)> {
 fn check(policy: &str, is_right: impl Fn(&str, bool, bool) -> bool) {
     let mut rig = Rig::with(&[("maxmemory-policy", policy)]).alone().in_memory();
     let (mut wrong, mut checked) = (BTreeSet::new(), BTreeSet::new());
-    for commands in VALUES {
-        commands.iter().for_each(|command| _ = rig.run(command));
+    let samples = interface::modules().iter().map(|module| (module.sample.create)("k", 3, 100));
+    let values = VALUES.map(|all| Vec::from_iter(all.iter().map(|it| it.split(' ').map(str::to_owned).collect())));
+    for requests in values.into_iter().chain(samples) {
+        requests.iter().for_each(|words: &Vec<String>| _ = crate::modules::run(&mut rig, words));
         let payload = rig.bulk("DUMP k");
         for (spec, words) in examples() {
             if spec.group == "pubsub" || spec.flags & flag::BLOCKING != 0 && words[0].starts_with('x') {

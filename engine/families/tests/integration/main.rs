@@ -1,6 +1,7 @@
 //! Tests of what holds for every registered command.
 
 mod accesses;
+mod modules;
 mod reference;
 mod renames;
 mod syntax;

@@ -37,8 +37,16 @@ Upper-case words are literal. `[a]` is optional, `(a|b)` is a required choice, a
 Commands marked \"Internal\" are sent by other servers, not by applications.
 ";
 
+/// All sections. Those of the modules follow the core types.
+fn sections() -> Vec<(&'static str, &'static str)> {
+    let (types, others) = SECTIONS.split_at(SECTIONS.iter().position(|(group, _)| *group == "generic").unwrap());
+    let modules = Vec::from_iter(interface::modules().iter().map(|module| (module.name, module.title)));
+    [types, &modules, others].concat()
+}
+
 fn section_of(spec: &Spec) -> &'static str {
-    if spec.container() == Some("pinion") { "pinion" } else { spec.group }
+    let group = if spec.container() == Some("pinion") { "pinion" } else { spec.group };
+    interface::Module::of(spec).map_or(group, |module| module.name)
 }
 
 /// The commands with a row on the page. A container that requires a subcommand has none.
@@ -56,9 +64,9 @@ fn row(spec: &Spec) -> String {
 fn page() -> String {
     let link =
         |(_, title): &(&str, &str)| format!("[{title}](#{})", title.to_lowercase().replace(' ', "-").replace('/', ""));
-    let mut page = format!("{INTRODUCTION}\n{}\n", SECTIONS.iter().map(link).collect::<Vec<_>>().join(" ·\n"));
-    for (section, title) in SECTIONS {
-        let mut specs: Vec<_> = listed().filter(|spec| section_of(spec) == *section).collect();
+    let mut page = format!("{INTRODUCTION}\n{}\n", sections().iter().map(link).collect::<Vec<_>>().join(" ·\n"));
+    for (section, title) in sections() {
+        let mut specs: Vec<_> = listed().filter(|spec| section_of(spec) == section).collect();
         specs.sort_by_key(|spec| spec.name.replace('|', " "));
         write!(page, "\n## {title}\n\n| Command | Arguments | Summary |\n|---|---|---|\n")
             .expect("writing to a string");
@@ -70,7 +78,7 @@ fn page() -> String {
 #[test]
 fn every_command_belongs_to_a_section() {
     for spec in listed() {
-        assert!(SECTIONS.iter().any(|(section, _)| *section == section_of(spec)), "{}: {}", spec.name, spec.group);
+        assert!(sections().iter().any(|(section, _)| *section == section_of(spec)), "{}: {}", spec.name, spec.group);
     }
 }
 

@@ -141,7 +141,7 @@ impl Dataset {
             }
             // For streams the limits apply to each block.
             Type::Stream => self.settings.stream_packing(),
-            Type::String => PackingLimits::NONE,
+            Type::String | Type::Module(_) => PackingLimits::NONE,
         }
     }
 
@@ -151,7 +151,7 @@ impl Dataset {
             EditOp::Put { elements, .. } => elements.iter().map(|(name, value)| name.len().max(value.len())).max(),
             EditOp::Splice { added, .. } => added.iter().map(|value| value.len()).max(),
             EditOp::Stream(ops) => ops.iter().filter_map(longest_field).max(),
-            EditOp::Remove(_) | EditOp::Expire { .. } | EditOp::Purge | EditOp::Cut(_) => None,
+            EditOp::Remove(_) | EditOp::Expire { .. } | EditOp::Purge | EditOp::Cut(_) | EditOp::Module(_) => None,
         };
         if longest.is_some_and(|bytes| bytes > self.value_bytes_max()) && !self.shards.memory().is_in_operation() {
             return Err(CommandError::too_long(self.value_bytes_max()));

@@ -4,6 +4,7 @@
 //! or the cluster. Those learn of its changes from the shards' observers.
 
 pub(crate) mod collections;
+mod modules;
 pub mod payload;
 pub mod steps;
 pub(crate) mod strings;

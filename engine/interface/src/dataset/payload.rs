@@ -30,6 +30,9 @@ impl PayloadDecoder {
     /// The value is corrupt or a collection that was dumped empty, or it takes more than `bytes_max`.
     pub fn decode(&self, value: &[u8], bytes_max: usize, stepper: &Stepper<'_>) -> Result<Built, CommandError> {
         const BAD_DATA: CommandError = CommandError::text("ERR Bad data format");
+        if let Some(name) = rdb::unreadable_module(value) {
+            return Err(CommandError::new(format!("ERR Bad data format: Pinion cannot read the module type {name}")));
+        }
         let limits = &|kind| self.limits.iter().find(|(of, _)| *of == kind).map_or(PackingLimits::NONE, |it| it.1);
         let target = DecodeOptions { now_ms: self.now_ms, seed: self.seed, limits };
         let decoder = Decoder::begin_within(value, target, bytes_max, stepper);
@@ -71,13 +74,19 @@ pub fn store_decoded(
 
 /// Passes a decoded value to `store` in the form that shards take. `None` if the value is empty.
 pub fn with_value<T>(built: Built, store: impl FnOnce(Value<'_>, Class) -> T) -> Option<T> {
-    /// Strings of at least this size keep their allocation, since a copy would briefly double their memory.
-    const KEPT_BYTES_MIN: usize = 1 << 20;
     Some(match built {
         Built::Empty => return None,
-        Built::String(bytes) if bytes.len() >= KEPT_BYTES_MIN => store(Value::Large(bytes.into()), Class::String),
-        Built::String(bytes) => store(Value::Inline(&bytes), Class::String),
-        Built::Packed(bytes) => store(Value::Inline(&bytes), Class::Packed),
+        Built::String(bytes) => with_bytes(bytes, |value| store(value, Class::String)),
+        Built::Packed(bytes) => with_bytes(bytes, |value| store(value, Class::Packed)),
         Built::Object(object) => store(Value::Object(&ObjectCell::new(object)), Class::Object),
     })
+}
+
+/// Passes bytes to `store`. Many keep their allocation, since a copy would briefly double their memory.
+#[inline]
+pub(super) fn with_bytes<T>(bytes: Vec<u8>, store: impl FnOnce(Value<'_>) -> T) -> T {
+    const KEPT_BYTES_MIN: usize = 1 << 20;
+    const EXACT_BYTES_MIN: usize = 32 << 10;
+    let is_kept = bytes.len() >= if bytes.len() == bytes.capacity() { EXACT_BYTES_MIN } else { KEPT_BYTES_MIN };
+    if is_kept { store(Value::Large(bytes.into())) } else { store(Value::Inline(&bytes)) }
 }

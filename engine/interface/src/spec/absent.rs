@@ -1,6 +1,7 @@
 //! The commands and ACL categories of Redis 8.8 and Valkey 9.1 that Pinion lacks.
 //!
-//! ACL rules and `rename-command` may name them, without effect. Any other unknown name is refused, since it may be a
+//! ACL rules and `rename-command` may name them, without effect unless a family has registered the name.
+//! Any other unknown name is refused, since it may be a
 //! mistyped denial. The black-box tests in `acl_peers` compare these lists with both servers.
 
 const COMMANDS: &str = "\

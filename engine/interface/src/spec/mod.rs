@@ -237,6 +237,8 @@ pub mod flag {
     pub const PUBSUB: u64 = 1 << 16;
     /// Not a write, but may be propagated, so CLIENT PAUSE WRITE delays it.
     pub const MAY_REPLICATE: u64 = 1 << 17;
+    /// Belongs to a family that appears as a module. Set at registration.
+    pub const MODULE: u64 = 1 << 63;
 
     // Internal flags.
 
@@ -309,6 +311,7 @@ pub mod flag {
         (WRITE, "write"),
         (READONLY, "readonly"),
         (DENYOOM, "denyoom"),
+        (MODULE, "module"),
         (ADMIN, "admin"),
         (NOSCRIPT, "noscript"),
         (LOADING, "loading"),
@@ -351,9 +354,11 @@ pub mod category {
     pub const HYPERLOGLOG: u64 = 1 << 18;
     pub const GEO: u64 = 1 << 19;
     pub const STREAM: u64 = 1 << 20;
+    /// Each module has a category, from this bit on.
+    pub(crate) const FIRST_MODULE: u64 = 1 << 32;
 
-    /// The category names, in the order of COMMAND INFO.
-    pub const NAMES: &[(u64, &str)] = &[
+    /// The names of these categories, in the order of COMMAND INFO.
+    pub(crate) const NAMES: &[(u64, &str)] = &[
         (KEYSPACE, "@keyspace"),
         (READ, "@read"),
         (WRITE, "@write"),

@@ -284,25 +284,28 @@ pub fn usages(spec: &Spec) -> Vec<String> {
     }
 }
 
-/// The required arguments of a command, with `key` for each key and the lowest useful number for each value.
-/// The checks that cover all commands build their requests from it.
-pub fn example(spec: &Spec, key: &mut dyn FnMut() -> &'static str) -> Vec<&'static str> {
-    fn add(argument: &Argument, key: &mut dyn FnMut() -> &'static str, words: &mut Vec<&'static str>) {
-        if argument.flags & flag::OPTIONAL != 0 {
+/// The required arguments of a command, and the optional texts for which `given` has a value. Any other value is the
+/// lowest useful number. The checks that cover all commands build their requests from it.
+pub fn example(spec: &Spec, given: &mut dyn FnMut(&Argument) -> Option<&'static str>) -> Vec<&'static str> {
+    type Given<'a> = &'a mut dyn FnMut(&Argument) -> Option<&'static str>;
+    fn add(argument: &Argument, given: Given<'_>, words: &mut Vec<&'static str>) {
+        let (is_optional, is_group) = (argument.flags & flag::OPTIONAL != 0, !argument.arguments.is_empty());
+        let first = argument.arguments.first().filter(|_| argument.kind == Kind::Block).unwrap_or(argument);
+        let is_wanted = is_optional && first.kind == Kind::Text && given(first).is_some();
+        if is_optional && !is_wanted {
             return;
         }
         words.extend(Some(argument.token).filter(|token| !token.is_empty()));
         match argument.kind {
-            Kind::Key => words.push(key()),
             Kind::UnixTime => words.push("4000000000000"),
-            Kind::Text | Kind::Integer | Kind::Double | Kind::Pattern => words.push("1"),
             Kind::PureToken => {}
-            Kind::OneOf => add(&argument.arguments[0], key, words),
-            Kind::Block => argument.arguments.iter().for_each(|part| add(part, key, words)),
+            Kind::OneOf => add(&argument.arguments[0], given, words),
+            _ if is_group => argument.arguments.iter().for_each(|part| add(part, given, words)),
+            _ => words.push(given(argument).unwrap_or("1")),
         }
     }
     let mut words = Vec::from_iter(spec.name.split('|'));
-    parse(spec.syntax).iter().for_each(|argument| add(argument, key, &mut words));
+    parse(spec.syntax).iter().for_each(|argument| add(argument, given, &mut words));
     words
 }
 

@@ -33,7 +33,7 @@ impl EventClasses {
 
     /// True if any class of command events is enabled.
     pub fn has_deeds(self) -> bool {
-        b"g$lshzt".iter().any(|letter| self.has(*letter))
+        b"g$lshztd".iter().any(|letter| self.has(*letter))
     }
 }
 
@@ -58,6 +58,7 @@ fn class_of(name: &str) -> u8 {
         "sortstore" | "rpush" | "rpop" => b'l',
         "geosearchstore" | "georadiusstore" => b'z',
         "del" | "expire" | "persist" | "restore" => b'g',
+        _ if name.contains('.') => b'd',
         _ if name.contains("_from") || name.contains("_to") => b'g',
         _ => match name.as_bytes()[0] {
             b'x' => b't',
@@ -81,7 +82,14 @@ mod tests {
     #[test]
     fn every_event_has_a_class() {
         let events = [("del", b'g'), ("rename_to", b'g'), ("lpush", b'l'), ("sadd", b's'), ("hexpired", b'h')];
-        let more = [("zadd", b'z'), ("xgroup-create", b't'), ("set", b'$'), ("sinterstore", b's'), ("hdel", b'h')];
+        let more = [
+            ("zadd", b'z'),
+            ("a.set", b'd'),
+            ("xgroup-create", b't'),
+            ("set", b'$'),
+            ("sinterstore", b's'),
+            ("hdel", b'h'),
+        ];
         for (name, class) in events.into_iter().chain(more) {
             assert_eq!(class_of(name), class, "{name}");
         }

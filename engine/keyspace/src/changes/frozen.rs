@@ -9,7 +9,9 @@ use l1::{Item, Object, Stored, Value};
 
 use super::journal::{Digits, Journal, is_full};
 use super::propagate::{add, deliver, for_producers, id_text, set_expiry, with_ids};
-use crate::values::{Delivery, Elements, ObjectRef, Stream, StreamEdit, StreamId, Type, score_text};
+use crate::values::{
+    Delivery, Elements, ModuleValue, ObjectRef, Stream, StreamEdit, StreamId, Type, module, score_text,
+};
 
 /// A value with fewer bytes is sent in one piece.
 const LARGE_BYTES_MIN: usize = 128 << 10;
@@ -23,7 +25,9 @@ const RANKS_PER_STEP: usize = 512;
 pub enum FrozenValue {
     /// A string.
     String(Bytes),
-    /// A collection or stream.
+    /// A flat module value.
+    Flat(Bytes),
+    /// A collection, a stream or a paged module value.
     Object(Box<dyn Object>),
 }
 
@@ -36,6 +40,11 @@ impl FrozenValue {
             _ if fields.flags != 0 || Marks::of(fields.block).fill.is_some() => None,
             Stored::Large(bytes) if fields.class == Class::String && bytes.len() >= LARGE_BYTES_MIN => {
                 Some(FrozenValue::String(bytes.clone()))
+            }
+            Stored::Large(bytes)
+                if bytes.len() >= LARGE_BYTES_MIN && matches!(Type::of(item), Some(Type::Module(_))) =>
+            {
+                Some(FrozenValue::Flat(bytes.clone()))
             }
             Stored::Object(object) if object.held_bytes() >= LARGE_BYTES_MIN => {
                 Some(FrozenValue::Object(ObjectRef::of(object).freeze()))
@@ -52,9 +61,11 @@ impl FrozenValue {
         let mut writer = Writer { journal: Journal::default(), key, sink, result: Ok(()) };
         match self {
             FrozenValue::String(bytes) => writer.string(bytes),
+            FrozenValue::Flat(bytes) => writer.module(Stored::Large(bytes)),
             FrozenValue::Object(object) => match ObjectRef::of(&**object) {
                 ObjectRef::Table(table) => writer.collection(Elements::Table(table)),
                 ObjectRef::Stream(stream) => writer.stream(stream),
+                ObjectRef::Pages(pages) => writer.module(Stored::Object(pages)),
             },
         }
         writer.flush_above(0);
@@ -88,6 +99,16 @@ impl<E> Writer<'_, E> {
                 return;
             }
         }
+    }
+
+    fn module(&mut self, value: Stored<'_>) {
+        let Some(Type::Module(code)) = Type::of_value(Class::Packed, &value) else { return };
+        module::type_of(code).rebuild(self.key, ModuleValue::of(value), &mut |args| {
+            if self.result.is_ok() {
+                self.journal.push(args);
+                self.flush_above(BATCH_BYTES);
+            }
+        });
     }
 
     fn collection(&mut self, elements: Elements<'_>) {

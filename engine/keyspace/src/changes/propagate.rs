@@ -5,13 +5,14 @@
 //! few thousand arguments.
 
 use item::{Block, Class, Fields};
-use l1::{Item, Stored, Value};
+use l1::{Item, Value};
 
 use super::journal::{Digits, Journal, is_full, request};
 use super::{Change, EventNames, ssd_commands};
 use crate::rdb;
 use crate::values::{
-    Delivery, Edit, EditOp, Elements, Lifetime, Retention, Score, StreamEdit, StreamId, Type, score_text,
+    Delivery, Edit, EditOp, Elements, Lifetime, ModuleValue, Retention, Score, Source, StreamEdit, StreamId, Type,
+    module, score_text,
 };
 
 /// The command that sets hash field TTLs. Redis 7.0 rejects it (and keeps the fields until they are deleted). It would
@@ -99,16 +100,22 @@ fn marks(journal: &mut Journal, key: &[u8], block: Block<'_>) {
 
 fn collection(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
     let expiry_ms = item.record.expires_at_ms();
-    let is_large = matches!(item.value, Stored::Object(object) if object.held_bytes() > RESTORED_BYTES_MAX);
-    // Rebuild the key element by element if it is too large for one RESTORE, or has field TTLs, for which no RDB
-    // encoding is understood by all versions.
-    if let Some(elements) = Elements::of_any(item).filter(|elements| is_large || has_field_ttls(*elements)) {
+    let is_large = Source::of_large(item).is_some_and(|value| value.size().1 > RESTORED_BYTES_MAX);
+    let mut rebuild = |build: &dyn Fn(&mut Journal)| {
         remove(journal, key);
-        add_all(journal, key, elements);
+        build(journal);
         if let Some(at_ms) = expiry_ms {
             journal.push(&[b"PEXPIREAT", key, Digits::default().of(at_ms)]);
         }
-        return;
+    };
+    if is_large && let Some(Type::Module(code)) = Type::of(item) {
+        let (kind, value) = (module::type_of(code), ModuleValue::of_item(item));
+        return rebuild(&|journal| kind.rebuild(key, value, &mut |args| journal.push(args)));
+    }
+    // Rebuild the key element by element if it is too large for one RESTORE, or has field TTLs, for which no RDB
+    // encoding is understood by all versions.
+    if let Some(elements) = Elements::of_any(item).filter(|elements| is_large || has_field_ttls(*elements)) {
+        return rebuild(&|journal| add_all(journal, key, elements));
     }
     let mut payload = Vec::new();
     if let Some(version) = rdb::write(item, 0, &mut payload) {
@@ -149,7 +156,7 @@ pub(super) fn add(journal: &mut Journal, key: &[u8], kind: Type, elements: &[(&[
             journal.push_split(&[b"HSET", key], 2, elements.iter().flat_map(|(name, value)| [*name, value.bytes()]))
         }
         Type::List => journal.push_split(&[b"RPUSH", key], 1, elements.iter().map(|(name, _)| *name)),
-        Type::Set | Type::String | Type::Stream => {
+        Type::Set | Type::String | Type::Stream | Type::Module(_) => {
             journal.push_split(&[b"SADD", key], 1, elements.iter().map(|(name, _)| *name))
         }
     }
@@ -298,6 +305,7 @@ fn edited(journal: &mut Journal, key: &[u8], edit: &Edit<'_>, names: EventNames,
             }
         }
         EditOp::Cut(places) => cut(journal, key, places.iter().copied(), edit.outcome.get().len + places.len()),
+        EditOp::Module(edit) => (edit.propagate)(&mut |args| journal.push(args)),
         EditOp::Stream(ops) => {
             let delivers =
                 ops.iter().any(|op| matches!(op, StreamEdit::Deliver { entries, .. } if !entries.is_empty()));

@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use super::listpack::{self, Items};
 use super::reader::Reader;
 use super::stream_decoder::StreamDecoder;
-use super::{kind, ziplist, zipmap};
+use super::{kind, module, ziplist, zipmap};
 use crate::stepper::{BYTES_PER_WORK, LOOKUP_WORK, Stepper};
 use crate::values::{Builder, Built, EXPIRES_AT_MS_MAX, ObjectRef, PackingLimits, Score, Type};
 
@@ -53,6 +53,7 @@ enum State {
     String(Option<Vec<u8>>),
     Collection(Collection),
     Stream(Box<StreamDecoder>),
+    Module(Option<Built>),
     Damaged,
     TooLarge,
 }
@@ -78,7 +79,8 @@ impl Decoder {
     pub fn begin_within(chunk: &[u8], target: DecodeOptions<'_>, bytes_max: usize, stepper: &Stepper<'_>) -> Decoder {
         let Some((&kind, content)) = chunk.split_first() else { return Decoder { state: State::Damaged, bytes_max } };
         let state = match type_of(kind) {
-            None => State::Damaged,
+            None if kind == kind::MODULE => State::Module(None),
+            None | Some(Type::Module(_)) => State::Damaged,
             Some(Type::String) => State::String(None),
             Some(Type::Stream) => State::Stream(Box::new(StreamDecoder::new(kind))),
             Some(of @ (Type::Hash | Type::Set | Type::SortedSet | Type::List)) => {
@@ -110,7 +112,8 @@ impl Decoder {
                 State::String(string @ None) => reader.string().map(|bytes| *string = Some(owned(bytes, stepper))),
                 State::Collection(collection) => collection.step(&mut reader, self.bytes_max, stepper),
                 State::Stream(stream) => stream.step(&mut reader),
-                State::String(Some(_)) | State::Damaged => None,
+                State::Module(value @ None) => module::read(&mut reader, stepper).map(|built| *value = Some(built)),
+                State::String(Some(_)) | State::Module(Some(_)) | State::Damaged => None,
                 State::TooLarge => return,
             };
             if step.is_none() {
@@ -130,7 +133,7 @@ impl Decoder {
     /// Bytes used by the value so far.
     pub fn held_bytes(&self) -> usize {
         match &self.state {
-            State::String(_) | State::Damaged | State::TooLarge => 0,
+            State::String(_) | State::Module(_) | State::Damaged | State::TooLarge => 0,
             State::Collection(collection) => collection.builder.held_bytes(),
             State::Stream(stream) => stream.held_bytes(),
         }
@@ -142,6 +145,7 @@ impl Decoder {
             State::String(string) => string.map(Built::String),
             State::Collection(Collection { builder, left: Some(0), .. }) => builder.finish(),
             State::Stream(stream) => stream.finish(),
+            State::Module(value) => value,
             State::Collection(_) | State::Damaged | State::TooLarge => None,
         }
     }
@@ -158,7 +162,7 @@ pub fn is_empty_collection(bytes: &[u8]) -> bool {
 pub enum Loaded {
     /// A string.
     String(Vec<u8>),
-    /// A collection.
+    /// A collection or a module value.
     Packed(Vec<u8>),
 }
 

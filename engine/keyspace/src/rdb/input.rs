@@ -7,6 +7,7 @@
 use std::io::{self, Read};
 
 use super::file::Check;
+use super::module::tag;
 use super::parser::FileError;
 use super::reader::Reader;
 use super::{kind, special};
@@ -220,6 +221,7 @@ impl<R: Read> Input<R> {
         match kind {
             _ if kind == kind::STRING || kind::is_one_string(kind) => self.skip_string(),
             kind::LIST | kind::SET | kind::LIST_QUICKLIST => self.each(chunks, |input, _| input.skip_string()),
+            kind::MODULE => self.module_value(),
             kind::HASH => self.each(chunks, |input, _| input.skip_pair()),
             kind::ZSET => self.each(chunks, |input, _| {
                 input.skip_string()?;
@@ -292,15 +294,15 @@ impl<R: Read> Input<R> {
         self.lengths(2)
     }
 
-    /// Skips a module's data: type-tagged values up to a 0 tag.
+    /// Skips the fields of a module's data.
     pub fn module_value(&mut self) -> Result<(), FileError> {
         loop {
             match self.length()? {
-                0 => return Ok(()),
-                1 | 2 => self.lengths(1)?,
-                3 => self.skip(4)?,
-                4 => self.skip(8)?,
-                5 => self.skip_string()?,
+                tag::END => return Ok(()),
+                tag::SIGNED | tag::UNSIGNED => self.lengths(1)?,
+                tag::FLOAT => self.skip(4)?,
+                tag::DOUBLE => self.skip(8)?,
+                tag::STRING => self.skip_string()?,
                 other => return Err(FileError::Unknown(other as u8)),
             }
         }

@@ -19,6 +19,7 @@ mod input;
 mod library;
 mod listpack;
 mod lzf;
+mod module;
 mod output;
 mod parser;
 mod payload;
@@ -36,6 +37,7 @@ pub use self::decoder::{DecodeOptions, Decoder, Loaded, is_empty_collection, rea
 pub use self::encoder::{Encoder, FieldTtls, Options};
 pub use self::file::{Check, KeyAux, write_aux_fields};
 pub use self::library::{LIBRARY_VERSION, read_libraries, write_library};
+pub use self::module::unreadable_module;
 pub use self::parser::{FileEntry, FileError, FileParser};
 pub use self::payload::{append_footer, strip_footer, strip_footer_in_steps};
 pub use self::piece::Piece;

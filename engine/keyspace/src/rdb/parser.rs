@@ -13,6 +13,7 @@ use item::Marks;
 
 use super::file::{DICTIONARY_AUX, FLAGS_AUX, FORMAT, FORMAT_AUX, KeyAux, MARKS_AUX, SSD_AUX, UPDATE_AUX};
 use super::input::{Chunks, Input};
+use super::module::TypeId;
 use super::{kind, opcode};
 
 /// One record of an RDB file.
@@ -35,7 +36,7 @@ pub enum FileEntry {
         /// The value's type and content, or their remainder after the chunks of `next_in_chunks`.
         value: Vec<u8>,
     },
-    /// Module data that was skipped.
+    /// Module data that was skipped, since no registered type reads it.
     Module {
         /// The key, or `None` for module data that belongs to no key.
         key: Option<Vec<u8>>,
@@ -230,7 +231,7 @@ impl<R: Read> FileParser<R> {
                     }
                 }
                 opcode::MODULE => {
-                    let name = module_name(self.input.length()?);
+                    let name = TypeId(self.input.length()?).name();
                     self.input.lengths(2)?;
                     self.input.module_value()?;
                     return Ok(Some(FileEntry::Module { key: None, name }));
@@ -272,14 +273,17 @@ impl<R: Read> FileParser<R> {
             return Err(FileError::Unknown(mark));
         }
         self.key = self.input.string()?;
-        if mark == kind::MODULE {
-            let name = module_name(self.input.length()?);
-            self.input.module_value()?;
-            return Ok(FileEntry::Module { key: Some(self.key.clone()), name });
-        }
         // Redis 7.4 release candidates used the same type code as Valkey for hashes with field TTLs.
         let kind = if mark == kind::HASH_2 && !self.is_valkey { kind::HASH_METADATA_EARLY } else { mark };
         self.input.keep(&[kind]);
+        if kind == kind::MODULE
+            && let id = TypeId(self.input.length()?)
+            && id.readable().is_none()
+        {
+            self.input.take_kept();
+            self.input.module_value()?;
+            return Ok(FileEntry::Module { key: Some(self.key.clone()), name: id.name() });
+        }
         let mut with_key = chunk.map(|chunk| |bytes| chunk(&self.key, bytes));
         let mut chunks: Chunks<'_, '_> = with_key.as_mut().map(|chunk| chunk as _);
         self.input.content(kind, &mut chunks)?;
@@ -299,10 +303,4 @@ impl<R: Read> FileParser<R> {
 
 fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-/// Decodes a module type ID: nine 6-bit letters and a version.
-fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).map(|at| char::from(LETTERS[(id >> (10 + 6 * (8 - at)) & 0x3F) as usize])).collect()
 }

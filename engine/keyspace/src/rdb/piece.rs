@@ -149,8 +149,8 @@ impl Piece {
     #[inline]
     pub(crate) fn hold_dictionary(&mut self, record: Record<'_>, source: &Dictionaries) {
         if record.is_compressed() {
-            let id = compression::id_of(record.value());
-            self.shared_weight += compression::plain_length(record.value());
+            let id = compression::id_of(record.compressed_value());
+            self.shared_weight += compression::plain_length(record.compressed_value());
             if self.dictionaries.iter().all(|it| it.id() != id) {
                 self.dictionaries.extend(source.find(id));
             }
@@ -159,7 +159,7 @@ impl Piece {
 
     /// The dictionary and the plain value of a record, if that is compressed.
     pub(super) fn decompress(&self, record: Record<'_>) -> Option<(&Dictionary, Vec<u8>)> {
-        let plain = || self.dictionaries.iter().find_map(|it| Some((&**it, it.decompress(record.value())?)));
+        let plain = || self.dictionaries.iter().find_map(|it| Some((&**it, it.decompress(record.compressed_value())?)));
         record.is_compressed().then(|| plain().expect("its store or tier has held the dictionary"))
     }
 

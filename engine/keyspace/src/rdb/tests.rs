@@ -59,7 +59,7 @@ fn add(shards: &mut Shards, kind: Type, number: u64) {
         }
         Type::Hash => &name[..],
         Type::SortedSet => score.as_bytes(),
-        Type::Set | Type::String => &[],
+        Type::Set | Type::String | Type::Module(_) => &[],
     };
     edit(shards, kind, EditOp::Put { elements: &[(&name, Value::Inline(value))], lifetime });
 }

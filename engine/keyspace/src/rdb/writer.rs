@@ -6,9 +6,9 @@ use l1::{Item, Stored};
 use super::listpack::{self, Listpack};
 use super::output::Output;
 use super::payload::CRC;
-use super::{FieldTtls, kind, stream};
+use super::{FieldTtls, kind, module, stream};
 use crate::stepper::Stepper;
-use crate::values::{self, Elements, Source, Stream, Type};
+use crate::values::{self, Elements, ModuleValue, Source, Stream, Type};
 
 /// The RDB version that covers all DUMP output except streams and field TTLs.
 const VERSION: u16 = 9;
@@ -106,11 +106,17 @@ impl<'a> Writer<'a> {
                 members.each(0, |member| self.out.string(member.name));
                 Some(VERSION)
             }
+            Type::Stream | Type::Module(_) if class == Class::Object && !matches!(value, Stored::Object(_)) => {
+                values::deserialize(value.bytes(), 0)?
+                    .with(|object| self.value(class, Stored::Object(object), begin))?
+            }
+            Type::Module(code) => {
+                begin(&mut self.out, kind::MODULE);
+                module::write(values::module::type_of(code), ModuleValue::of(value), &mut self.out);
+                Some(VERSION)
+            }
             Type::Stream => {
-                let Stored::Object(object) = value else {
-                    return values::deserialize(value.bytes(), 0)?
-                        .with(|object| self.value(class, Stored::Object(object), begin))?;
-                };
+                let Stored::Object(object) = value else { return None };
                 let stream = Stream::of_object(object)?;
                 // Replicas that lack Redis's field TTLs lack idempotent producers too.
                 let producers = stream.producers().filter(|_| self.field_ttls == FieldTtls::Redis);

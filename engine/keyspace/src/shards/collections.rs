@@ -6,14 +6,14 @@
 //! - A collection with field TTLs has a timer at or before its earliest expiry time.
 
 use item::{Block, Class, Fields, Key};
-use l1::{Due, Growth, Memory, NoRoom, Object, ObjectCell, Put, Stored, Value};
+use l1::{Due, Growth, Item, Memory, NoRoom, Object, ObjectCell, Put, Stored, Value};
 
 use super::Shards;
 use super::shard::Shard;
 use crate::changes::{Change, Event, EventSource};
 use crate::values::{
-    self, Edit, EditOp, MutableCollection, ObjectRef, Outcome, Packed, Packing, PackingLimits, Stream, StreamEdit,
-    Table, Type, next_expiry_ms,
+    self, Edit, EditOp, ModuleChange, ModuleEdit, MutableCollection, ObjectRef, Outcome, Packed, Packing,
+    PackingLimits, Pages, Stream, StreamEdit, Table, Type, next_expiry_ms,
 };
 
 /// Field timers handled per shard and call: tens of microseconds.
@@ -53,8 +53,10 @@ impl Shard {
 
     #[inline]
     fn apply_edit(&mut self, memory: &mut Memory, key: &Key<'_>, edit: &Edit<'_>) -> Result<bool, NoRoom> {
-        if let EditOp::Stream(ops) = edit.op {
-            return self.edit_stream(memory, key, edit, ops);
+        match edit.op {
+            EditOp::Stream(ops) => return self.edit_stream(memory, key, edit, ops),
+            EditOp::Module(op) => return self.edit_module(memory, key, edit, op),
+            _ => {}
         }
         let Shard { store, scratch, .. } = self;
         let mut fields = Fields { class: Class::Packed, ..Fields::STRING };
@@ -160,6 +162,41 @@ impl Shard {
             Some(true)
         };
         Ok(self.store.edit_object(memory, key, growth_of(edit), change)?.flatten() == Some(true))
+    }
+
+    #[inline(never)]
+    fn edit_module(
+        &mut self,
+        memory: &mut Memory,
+        key: &Key<'_>,
+        edit: &Edit<'_>,
+        op: &ModuleEdit<'_>,
+    ) -> Result<bool, NoRoom> {
+        let Shard { store, scratch, .. } = self;
+        let mut fields = Fields { class: Class::Packed, ..Fields::STRING };
+        match store.peek(key, edit.now_ms) {
+            None if !edit.op.adds() || matches!(op.change, ModuleChange::InPlace(_)) => return Ok(false),
+            None => {}
+            Some(item) if Type::of(&item) != Some(edit.kind) => {
+                edit.outcome.set(Outcome { is_wrong_type: true, ..Outcome::default() });
+                return Ok(false);
+            }
+            Some(Item { record, .. }) => {
+                scratch.block.clear();
+                scratch.block.extend_from_slice(record.block().bytes());
+                fields =
+                    Fields { class: Class::Packed, cas: None, block: Block::new(&scratch.block), ..record.fields() };
+            }
+        }
+        match &op.change {
+            ModuleChange::Replace(value) => {
+                store.put(memory, key, &Put { value: value.clone(), fields }).map(|()| true)
+            }
+            ModuleChange::InPlace(change) => {
+                let change = |object: &mut dyn Object| Pages::of_object_mut(object).is_some_and(change);
+                Ok(store.edit_object(memory, key, Growth::of(op.grown_bytes as u64), change)? == Some(true))
+            }
+        }
     }
 
     /// Stores a whole collection. A serialized table becomes a table again.

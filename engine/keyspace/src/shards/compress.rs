@@ -21,7 +21,7 @@ pub(super) fn plain<'a>(
     if !item.record.is_compressed() {
         return Some(item);
     }
-    *buffer = decompressor.decompress(item.record.value())?;
+    *buffer = decompressor.decompress(item.record.compressed_value())?;
     Some(l2::Item { value: Some(buffer), ..item })
 }
 

@@ -153,9 +153,12 @@ impl Shards {
     pub(super) fn journal_change(&mut self, shard: usize, change: &Change<'_>, source: &EventSource) {
         let key = change.key();
         let database = database_of(&self.databases, key.keyspace);
-        // The change itself carries a string's whole value.
-        let is_whole = matches!(change, Change::Put { put, .. } if put.fields.class == Class::String);
-        let item = if is_whole { None } else { self.shards[shard].store.peek(key, 0) };
+        let item = match change {
+            // The change itself carries a string's whole value.
+            Change::Put { put, .. } if put.fields.class == Class::String => None,
+            Change::Put { .. } => self.shards[shard].store.read(key, 0),
+            _ => self.shards[shard].store.peek(key, 0),
+        };
         self.observers.journal_change(database, change, source, item.as_ref());
     }
 

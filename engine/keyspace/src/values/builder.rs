@@ -23,9 +23,9 @@ pub enum Built {
     Empty,
     /// A string.
     String(Vec<u8>),
-    /// A small collection.
+    /// A small collection, or a flat module value.
     Packed(Vec<u8>),
-    /// A table or a stream.
+    /// A table, a stream or a paged module value.
     Object(Box<dyn Object>),
 }
 

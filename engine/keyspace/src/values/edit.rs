@@ -6,7 +6,7 @@ use l1::{ObjectCell, Value};
 
 use super::run::string_bytes;
 use super::table::{EXPIRY_BYTES, element_bytes};
-use super::{MutableCollection, StreamEdit, Table, Type};
+use super::{ModuleEdit, MutableCollection, StreamEdit, Table, Type};
 
 /// A change of a collection's elements.
 #[derive(Debug)]
@@ -64,6 +64,8 @@ pub enum EditOp<'a> {
     Cut(&'a [usize]),
     /// Streams only: applies these operations in order.
     Stream(&'a [StreamEdit<'a>]),
+    /// Module types only.
+    Module(&'a ModuleEdit<'a>),
 }
 
 impl EditOp<'_> {
@@ -73,6 +75,7 @@ impl EditOp<'_> {
             EditOp::Put { .. } => true,
             EditOp::Splice { added, .. } => !added.is_empty(),
             EditOp::Stream(ops) => ops.iter().any(StreamEdit::adds),
+            EditOp::Module(edit) => edit.grown_bytes > 0,
             EditOp::Remove(_) | EditOp::Expire { .. } | EditOp::Purge | EditOp::Cut(_) => false,
         }
     }
@@ -143,6 +146,7 @@ impl Edit<'_> {
             EditOp::Expire { names, at_ms: Some(_) } => names.len() * TTL_BYTES,
             EditOp::Splice { added, .. } => added.iter().map(|value| element_bytes(self.kind, value.len(), 0)).sum(),
             EditOp::Stream(ops) => ops.iter().map(StreamEdit::grown_bytes).sum(),
+            EditOp::Module(edit) => edit.evicted_bytes(),
             EditOp::Expire { at_ms: None, .. } | EditOp::Remove(_) | EditOp::Purge | EditOp::Cut(_) => 0,
         }
     }
@@ -210,7 +214,7 @@ impl Edit<'_> {
                 holder.cut(places);
                 !places.is_empty()
             }
-            EditOp::Stream(_) => unreachable!("`Stream::apply` handles streams"),
+            EditOp::Stream(_) | EditOp::Module(_) => unreachable!("only collections have these methods"),
             EditOp::Purge => {
                 outcome.removed = holder.purge(now_ms, |name| {
                     if self.names_purged {

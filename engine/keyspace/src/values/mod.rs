@@ -1,4 +1,4 @@
-//! Collections: hashes, sets, sorted sets, lists and streams.
+//! Collections: hashes, sets, sorted sets, lists and streams. `module` has the types of other crates.
 //!
 //! ```text
 //!   none --first element--> packed: one run of bytes --beyond `PackingLimits`--> table on the heap
@@ -18,9 +18,11 @@ mod builder;
 mod derive;
 mod edit;
 mod elements;
+pub(crate) mod module;
 mod object;
 mod order;
 mod packed;
+mod pages;
 mod ranks;
 mod run;
 mod score;
@@ -38,8 +40,13 @@ pub use self::builder::{Builder, Built};
 pub use self::derive::sort_members;
 pub use self::edit::{Edit, EditOp, Lifetime, Outcome, PackingLimits};
 pub use self::elements::{Element, Elements};
+pub use self::module::{
+    FLAT_BYTES_MAX, FieldReader, FieldWriter, Identity, ModuleChange, ModuleEdit, ModuleType, ModuleValue, SendCommand,
+    module_types, register_types,
+};
 pub(crate) use self::object::{ObjectRef, deserialize};
 pub(crate) use self::packed::{Packed, Packing};
+pub use self::pages::Pages;
 pub use self::run::EXPIRES_AT_MS_MAX;
 pub use self::score::Score;
 pub(crate) use self::score::score_text;
@@ -66,6 +73,8 @@ pub enum Type {
     List,
     /// Entries by ID, and their consumer groups. Always on the heap.
     Stream,
+    /// The registered `ModuleType` with this code.
+    Module(u8),
 }
 
 impl Type {
@@ -78,6 +87,7 @@ impl Type {
             Type::SortedSet => "zset",
             Type::List => "list",
             Type::Stream => "stream",
+            Type::Module(code) => module::type_of(code).identity().name,
         }
     }
 
@@ -101,7 +111,7 @@ impl Type {
     pub(crate) fn is_queue(self) -> bool {
         match self {
             Type::List | Type::Stream | Type::SortedSet => true,
-            Type::String | Type::Hash | Type::Set => false,
+            Type::String | Type::Hash | Type::Set | Type::Module(_) => false,
         }
     }
 
@@ -110,7 +120,7 @@ impl Type {
     pub(crate) fn has_elements(self) -> bool {
         match self {
             Type::Hash | Type::Set | Type::SortedSet | Type::List => true,
-            Type::String | Type::Stream => false,
+            Type::String | Type::Stream | Type::Module(_) => false,
         }
     }
 
@@ -122,16 +132,19 @@ impl Type {
             Type::SortedSet => 3,
             Type::List => 4,
             Type::Stream => 5,
+            Type::Module(_) => item::MODULE_MARK,
         }
     }
 
-    fn of_code(code: u8) -> Option<Type> {
+    /// `next` is the byte after the code.
+    fn of_code(code: u8, next: u8) -> Option<Type> {
         match code {
             1 => Some(Type::Hash),
             2 => Some(Type::Set),
             3 => Some(Type::SortedSet),
             4 => Some(Type::List),
             5 => Some(Type::Stream),
+            item::MODULE_MARK => module::find_type(next).map(|_| Type::Module(next)),
             _ => None,
         }
     }
@@ -147,7 +160,7 @@ impl Type {
         match self {
             Type::SortedSet => table::LONG_MEMBER_BYTES_MIN,
             Type::Hash | Type::Set => table::LONG_BYTES_MIN,
-            Type::String | Type::List | Type::Stream => usize::MAX,
+            Type::String | Type::List | Type::Stream | Type::Module(_) => usize::MAX,
         }
     }
 
@@ -156,7 +169,7 @@ impl Type {
     fn has_values(self) -> bool {
         match self {
             Type::Hash | Type::SortedSet => true,
-            Type::String | Type::Set | Type::List | Type::Stream => false,
+            Type::String | Type::Set | Type::List | Type::Stream | Type::Module(_) => false,
         }
     }
 }

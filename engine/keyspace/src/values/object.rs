@@ -5,7 +5,7 @@
 
 use l1::{Object, ObjectCell};
 
-use super::{MutableCollection, Packed, Stream, Table, Type};
+use super::{MutableCollection, Packed, Pages, Stream, Table, Type};
 
 /// An object with its concrete type.
 #[derive(Clone, Copy, Debug)]
@@ -13,19 +13,25 @@ pub(crate) enum ObjectRef<'a> {
     /// A hash, set, sorted set or list.
     Table(&'a Table),
     Stream(&'a Stream),
+    Pages(&'a Pages),
 }
 
 impl<'a> ObjectRef<'a> {
     #[inline]
     pub fn of(object: &'a dyn Object) -> ObjectRef<'a> {
         let table = Table::of_object(object).map(ObjectRef::Table);
-        table.or_else(|| Stream::of_object(object).map(ObjectRef::Stream)).expect("every object has a variant")
+        let stream = || Stream::of_object(object).map(ObjectRef::Stream);
+        table
+            .or_else(stream)
+            .or_else(|| Pages::of_object(object).map(ObjectRef::Pages))
+            .expect("every object has a variant")
     }
 
     pub fn kind(self) -> Type {
         match self {
             ObjectRef::Table(table) => table.kind,
             ObjectRef::Stream(_) => Type::Stream,
+            ObjectRef::Pages(pages) => Type::Module(pages.code),
         }
     }
 
@@ -33,7 +39,7 @@ impl<'a> ObjectRef<'a> {
     pub fn next_expiry_ms(self) -> Option<u64> {
         match self {
             ObjectRef::Table(table) => table.next_expiry_ms(),
-            ObjectRef::Stream(_) => None,
+            ObjectRef::Stream(_) | ObjectRef::Pages(_) => None,
         }
     }
 
@@ -42,6 +48,7 @@ impl<'a> ObjectRef<'a> {
         ObjectCell::new(match self {
             ObjectRef::Table(table) => Box::new(table.clone()),
             ObjectRef::Stream(stream) => Box::new(stream.clone()),
+            ObjectRef::Pages(pages) => Box::new(pages.clone()),
         })
     }
 
@@ -51,6 +58,7 @@ impl<'a> ObjectRef<'a> {
         match self {
             ObjectRef::Table(table) => Box::new(table.freeze()),
             ObjectRef::Stream(stream) => Box::new(stream.clone()),
+            ObjectRef::Pages(pages) => Box::new(pages.clone()),
         }
     }
 
@@ -59,6 +67,7 @@ impl<'a> ObjectRef<'a> {
         match self {
             ObjectRef::Table(table) => table.serialize(into, bytes_max),
             ObjectRef::Stream(stream) => stream.serialize(into, bytes_max),
+            ObjectRef::Pages(pages) => pages.serialize(into, bytes_max),
         }
     }
 }
@@ -69,6 +78,7 @@ pub(crate) fn deserialize(bytes: &[u8], seed: u64) -> Option<ObjectCell> {
     Some(ObjectCell::new(match packed.kind {
         Type::Hash | Type::Set | Type::SortedSet | Type::List => Box::new(Table::of(packed, seed)),
         Type::Stream => Box::new(Stream::read(bytes)?),
+        Type::Module(code) => Box::new(Pages::deserialize(code, bytes)?),
         Type::String => return None,
     }))
 }

@@ -36,7 +36,7 @@ impl<'a> Packed<'a> {
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Packed<'a>> {
         let (head, run) = bytes.split_first_chunk::<HEAD_BYTES>()?;
         let [marks, a, b, c] = *head;
-        let kind = Type::of_code(marks & TYPE_MASK)?;
+        let kind = Type::of_code(marks & TYPE_MASK, a)?;
         let count = u32::from_le_bytes([a, b, c, 0]) as usize;
         Some(Packed { kind, is_timed: marks & TIMED != 0, is_mixed: marks & MIXED != 0, count, run })
     }

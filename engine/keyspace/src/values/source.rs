@@ -6,11 +6,11 @@
 //! Invariant: a shared value never changes. It keeps its allocations, so equal addresses prove equal content.
 
 use bytes::Bytes;
-use item::Class;
+use item::{Class, MODULE_HEADER_BYTES};
 use l1::{Item, Object, Stored};
 
 use super::packed::Packed;
-use super::{Elements, ObjectRef, Stream, Table};
+use super::{Elements, ObjectRef, Pages, Stream, Table, Type};
 
 /// A value that a command reads.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +27,10 @@ pub enum Source<'a> {
     Ranks(Elements<'a>),
     /// A stream.
     Stream(&'a Stream),
+    /// A flat module value in its own allocation. A shorter one is `Bytes`.
+    Flat(&'a Bytes),
+    /// A paged module value.
+    Pages(&'a Pages),
 }
 
 /// A `Source` as it was when it was shared.
@@ -41,6 +45,8 @@ enum Content {
     Packed(Packed<'static>, Vec<u8>),
     Table(Box<Table>),
     Stream(Box<Stream>),
+    Flat(Bytes),
+    Pages(Box<Pages>),
 }
 
 impl<'a> Source<'a> {
@@ -48,21 +54,50 @@ impl<'a> Source<'a> {
     pub fn of_large(item: &Item<'a>) -> Option<Source<'a>> {
         match item.value {
             Stored::Large(bytes) if item.record.kind().class() == Class::String => Some(Source::Large(bytes)),
+            Stored::Large(bytes)
+                if item.record.kind().class() == Class::Packed && matches!(Type::of(item), Some(Type::Module(_))) =>
+            {
+                Some(Source::Flat(bytes))
+            }
             Stored::Object(object) => Some(match ObjectRef::of(object) {
                 ObjectRef::Table(table) => Source::Elements(Elements::Table(table)),
                 ObjectRef::Stream(stream) => Source::Stream(stream),
+                ObjectRef::Pages(pages) => Source::Pages(pages),
             }),
             Stored::Inline(_) | Stored::Large(_) => None,
         }
     }
 
-    /// The bytes of a string; empty for anything else.
+    /// A value that is known to have a module type, and is neither compressed nor serialized.
+    #[inline]
+    pub fn of_module(value: Stored<'a>) -> Source<'a> {
+        match value {
+            Stored::Inline(bytes) => Source::Bytes(bytes),
+            Stored::Large(bytes) => Source::Flat(bytes),
+            Stored::Object(object) => Source::Pages(Pages::of_object(object).expect("the value has a module type")),
+        }
+    }
+
+    /// The content of a source that is known to be a flat module value.
+    #[inline]
+    pub fn flat(self) -> &'a [u8] {
+        &self.bytes()[MODULE_HEADER_BYTES..]
+    }
+
+    /// A source that is known to be a paged module value.
+    #[inline]
+    pub fn pages(self) -> &'a Pages {
+        let Source::Pages(pages) = self else { unreachable!("the source is paged") };
+        pages
+    }
+
+    /// The bytes of a string or flat value; empty for anything else.
     #[inline]
     pub fn bytes(self) -> &'a [u8] {
         match self {
             Source::Bytes(bytes) => bytes,
-            Source::Large(bytes) => bytes,
-            Source::Missing | Source::Elements(_) | Source::Ranks(_) | Source::Stream(_) => &[],
+            Source::Large(bytes) | Source::Flat(bytes) => bytes,
+            Source::Missing | Source::Elements(_) | Source::Ranks(_) | Source::Stream(_) | Source::Pages(_) => &[],
         }
     }
 
@@ -72,6 +107,7 @@ impl<'a> Source<'a> {
         match self {
             Source::Elements(elements) | Source::Ranks(elements) => Some(elements),
             Source::Missing | Source::Bytes(_) | Source::Large(_) | Source::Stream(_) => None,
+            Source::Flat(_) | Source::Pages(_) => None,
         }
     }
 
@@ -91,7 +127,8 @@ impl<'a> Source<'a> {
     /// The number of its elements or entries, and their memory in bytes. A string has no elements.
     pub fn size(self) -> (usize, usize) {
         match self {
-            Source::Missing | Source::Bytes(_) | Source::Large(_) => (0, self.bytes().len()),
+            Source::Missing | Source::Bytes(_) | Source::Large(_) | Source::Flat(_) => (0, self.bytes().len()),
+            Source::Pages(pages) => (0, pages.held_bytes()),
             Source::Elements(elements) | Source::Ranks(elements) => match elements {
                 Elements::Packed(packed) => (packed.count, packed.content_bytes()),
                 Elements::Table(table) => (super::MutableCollection::len(table), table.held_bytes()),
@@ -112,6 +149,8 @@ impl<'a> Source<'a> {
             Source::Elements(Elements::Table(table)) => Content::Table(Box::new(table.share())),
             Source::Ranks(Elements::Table(table)) => Content::Table(Box::new(table.freeze())),
             Source::Stream(stream) => Content::Stream(Box::new(stream.clone())),
+            Source::Flat(bytes) => Content::Flat(bytes.clone()),
+            Source::Pages(pages) => Content::Pages(Box::new(pages.clone())),
         })
     }
 
@@ -121,6 +160,8 @@ impl<'a> Source<'a> {
             Source::Large(bytes) => Some((Class::String, Stored::Large(bytes))),
             Source::Elements(Elements::Table(table)) => Some((Class::Object, Stored::Object(table))),
             Source::Stream(stream) => Some((Class::Object, Stored::Object(stream))),
+            Source::Flat(bytes) => Some((Class::Packed, Stored::Large(bytes))),
+            Source::Pages(pages) => Some((Class::Object, Stored::Object(pages))),
             Source::Missing | Source::Bytes(_) | Source::Elements(_) | Source::Ranks(_) => None,
         }
     }
@@ -135,6 +176,8 @@ impl Shared {
             Content::Packed(packed, run) => Source::Elements(Elements::Packed(Packed { run, ..*packed })),
             Content::Table(table) => Source::Elements(Elements::Table(table)),
             Content::Stream(stream) => Source::Stream(stream),
+            Content::Flat(bytes) => Source::Flat(bytes),
+            Content::Pages(pages) => Source::Pages(pages),
         }
     }
 
@@ -143,7 +186,10 @@ impl Shared {
         match (&self.0, source, source.as_elements()) {
             (Content::Missing, Source::Missing, _) => true,
             (Content::Bytes(own), Source::Bytes(bytes), _) => own == bytes,
-            (Content::Bytes(own), Source::Large(bytes), _) => std::ptr::eq(&own[..], &bytes[..]),
+            (Content::Bytes(own), Source::Large(bytes), _) | (Content::Flat(own), Source::Flat(bytes), _) => {
+                std::ptr::eq(&own[..], &bytes[..])
+            }
+            (Content::Pages(own), Source::Pages(other), _) => own.is_same(other),
             (Content::Packed(own, run), _, Some(Elements::Packed(other))) => own.kind == other.kind && run == other.run,
             (Content::Table(own), _, Some(Elements::Table(other))) => own.shares_all_with(other),
             (Content::Stream(own), Source::Stream(other), _) => own.is_same(other),
@@ -154,7 +200,8 @@ impl Shared {
     /// Gives up the value. Returns it if it has to be freed in steps, since this may be its last owner.
     pub fn release(self) -> Option<Box<dyn Object>> {
         match self.0 {
-            Content::Missing | Content::Bytes(_) | Content::Packed(..) => None,
+            Content::Missing | Content::Bytes(_) | Content::Packed(..) | Content::Flat(_) => None,
+            Content::Pages(pages) => Some(pages),
             Content::Table(table) => Some(table),
             Content::Stream(stream) => Some(stream),
         }

@@ -358,7 +358,7 @@ pub(super) fn element_bytes(kind: Type, name_bytes: usize, value_bytes: usize) -
         + match kind {
             Type::SortedSet => leaf_bytes * 2,
             Type::Hash | Type::Set => leaf_bytes,
-            Type::String | Type::List | Type::Stream => in_run + 1,
+            Type::String | Type::List | Type::Stream | Type::Module(_) => in_run + 1,
         }
 }
 

@@ -2,5 +2,6 @@
 #![deny(unsafe_code)]
 
 fn main() -> std::process::ExitCode {
+    families::register_modules();
     ctl::main()
 }

@@ -155,8 +155,8 @@ fn a_tracking_client_gets_invalidations() {
     let mut readers: Vec<RawConnection> = (0..CLIENT_COUNT).map(|_| server.connect()).collect();
     exchange(&mut writer, b"SET k 1\r\n", b"+OK\r\n");
     for reader in &mut readers {
-        exchange(reader, b"HELLO 3\r\n", b"%7\r\n");
-        read_until(reader, b"$7\r\nmodules\r\n*0\r\n");
+        exchange(reader, b"HELLO 3\r\nPING\r\n", b"%7\r\n");
+        read_until(reader, b"+PONG\r\n");
         exchange(reader, b"CLIENT TRACKING ON\r\nGET k\r\n", b"+OK\r\n$1\r\n1\r\n");
     }
     exchange(&mut writer, b"SET k 2\r\n", b"+OK\r\n");

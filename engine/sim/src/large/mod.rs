@@ -52,7 +52,7 @@ pub fn all_requests(server: &mut LargeServer) -> Vec<(ValueType, Request)> {
     let docs = server.ask(&[b"COMMAND", b"DOCS"]);
     let mut requests = requests::of_commands(&docs, server.size().elements);
     requests.retain(|request| !SKIPPED.contains(&request.command.as_str()));
-    let all = ValueType::ALL.into_iter().flat_map(|kind| requests.iter().map(move |request| (kind, request.clone())));
+    let all = ValueType::all().flat_map(|kind| requests.iter().map(move |request| (kind, request.clone())));
     all.filter(|(kind, request)| request.has_keys() != (*kind == ValueType::Keys)).collect()
 }
 

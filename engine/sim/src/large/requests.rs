@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use client::Value;
+use interface::Module;
+use interface::spec::Command;
 
 use super::entries;
 
@@ -76,8 +78,10 @@ pub(super) fn of_commands(docs: &Value, elements: usize) -> Vec<Request> {
         let ranges =
             [["0", "-1"], ["100", "-100"], ["0", "0"], ["-inf", "+inf"], ["-", "+"], ["+inf", "-inf"], ["+", "-"]];
         for form in required.iter().chain(&optional) {
-            for (number, range) in numbers.iter().flat_map(|number| ranges.map(|range| (*number, range))) {
-                requests.insert(Request { command: name.to_owned(), words: fill(name, form, number, range) });
+            for choice in (0..ranges.len()).flat_map(|range| (0..numbers.len()).map(move |number| [range, number])) {
+                let mut words = fill(name, form, numbers[choice[1]], ranges[choice[0]]);
+                fill_from_sample(name, form, choice, &mut words);
+                requests.insert(Request { command: name.to_owned(), words });
             }
         }
     }
@@ -168,4 +172,18 @@ fn fill(command: &str, form: &Form<'_>, number: i64, range: [&str; 2]) -> Vec<Wo
         words.extend(std::iter::repeat_n(word, count));
     }
     words
+}
+
+/// Gives the arguments of a module's command the values that its sample names. `choice` picks that of the first such
+/// argument, and those of the others.
+fn fill_from_sample(command: &str, form: &Form<'_>, choice: [usize; 2], words: &mut [Word]) {
+    let Some(module) = Command::by_full_name(command.as_bytes()).and_then(|it| Module::of(it.spec())) else { return };
+    let first = words.len() - form.len();
+    let named = form.iter().zip(&mut words[first..]).filter_map(|(part, word)| match part {
+        Part::Argument(name, _) => Some((module.sample.values(name), word)).filter(|(values, _)| !values.is_empty()),
+        Part::Token(_) => None,
+    });
+    for (number, (values, word)) in named.enumerate() {
+        *word = Word::Text(values[choice[number.min(1)] % values.len()].to_owned());
+    }
 }

@@ -26,6 +26,8 @@ pub enum ValueType {
     List,
     /// A stream with a group that has half of the entries pending, and has not read the others.
     Stream,
+    /// The sample of the module with this name.
+    Module(&'static str),
     /// Many small keys, for the commands that name none.
     Keys,
 }
@@ -35,20 +37,20 @@ const BATCH: usize = 500;
 
 impl ValueType {
     /// All types.
-    pub const ALL: [ValueType; 8] = [
-        ValueType::String,
-        ValueType::Hash,
-        ValueType::ExpiringHash,
-        ValueType::Set,
-        ValueType::SortedSet,
-        ValueType::List,
-        ValueType::Stream,
-        ValueType::Keys,
-    ];
+    pub fn all() -> impl Iterator<Item = ValueType> {
+        use ValueType::{ExpiringHash, Hash, Keys, List, Module, Set, SortedSet, Stream, String};
+        let modules = interface::modules().iter().map(|module| Module(module.name));
+        [String, Hash, ExpiringHash, Set, SortedSet, List, Stream, Keys].into_iter().chain(modules)
+    }
 
     /// The encoded requests that create a value whose elements are the numbers from `first` on.
     pub(super) fn requests(self, key: &str, first: usize, size: Size) -> Vec<u8> {
         let mut encoded = Vec::new();
+        if let Some(module) = interface::modules().iter().find(|module| self == ValueType::Module(module.name)) {
+            let requests = (module.sample.create)(key, size.elements, size.string_bytes / 2);
+            requests.into_iter().for_each(|request| client::encode(request, &mut encoded));
+            return encoded;
+        }
         let mut send = |text: String| client::encode(text.split_whitespace().collect::<Vec<_>>(), &mut encoded);
         for from in (first..first + size.elements).step_by(BATCH).filter(|_| self != ValueType::String) {
             let numbers = from..(from + BATCH).min(first + size.elements);
@@ -62,7 +64,7 @@ impl ValueType {
                 ValueType::List => send(format!("RPUSH {key} {}", each(&|number| (number % 2).to_string()))),
                 ValueType::Stream => numbers.for_each(|number| send(format!("XADD {key} {number}-1 field {number}"))),
                 ValueType::Keys => send(format!("MSET {}", each(&|number| format!("key:{number} {number}")))),
-                ValueType::String => {}
+                ValueType::String | ValueType::Module(_) => {}
             }
         }
         if self == ValueType::Stream {

@@ -146,7 +146,7 @@ impl Codec {
     #[inline(never)]
     pub fn expand_for_read(&mut self, record: &[u8]) -> Option<&[u8]> {
         let record = Record::parse(record).ok()?;
-        let plain = self.decompress(record.value())?;
+        let plain = self.decompress(record.compressed_value())?;
         if self.warming.len() < WARMING_KEYS_MAX
             && self.heat(record.keyspace(), record.hash_high(), record.key(), plain.len())
         {

@@ -1,4 +1,4 @@
-//! Decides which strings are stored compressed, and rewrites their records.
+//! Decides which strings and module values are stored compressed, and rewrites their records.
 //!
 //! ```text
 //!   written --> compressed --used often--> plain and hot --unused while others got hot--> compressed
@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use compression::{Dictionaries, Dictionary, VALUE_BYTES};
-use item::{Class, Draft, Key, KeyPlace, Keyspace, Record};
+use item::{Class, Draft, Key, KeyPlace, Keyspace, MODULE_HEADER_BYTES, MODULE_MARK, Record};
 
 use super::codec::{Codec, CompressionStats, HotKey, Sweep};
 use super::{Store, stored};
@@ -34,9 +34,16 @@ const RECORD_WORK: usize = 16;
 #[inline]
 fn is_candidate(Draft { key, value, fields, .. }: &Draft<'_>) -> bool {
     VALUE_BYTES.contains(&value.len())
-        && fields.class == Class::String
+        && (fields.class == Class::String || fields.class == Class::Packed && value[0] == MODULE_MARK)
         && !fields.is_edited
         && key.bytes.len() <= KEY_BYTES_MAX
+}
+
+/// Completes the compressed form of a draft's value.
+fn add_header(draft: &Draft<'_>, compressed: &mut Vec<u8>) {
+    if draft.fields.class != Class::String {
+        compressed.splice(..0, draft.value[..MODULE_HEADER_BYTES].iter().copied());
+    }
 }
 
 fn encode(draft: &Draft<'_>, is_compressed: bool) -> Option<Vec<u8>> {
@@ -126,6 +133,7 @@ impl Store {
         let Codec { compressor, buffer, .. } = self.codec.as_deref_mut().filter(|_| is_candidate(draft))?;
         let (key, value) = (draft.key.bytes, draft.value);
         (compressor.offer(key, value, true) && compressor.compress(key, value, buffer)).then_some(())?;
+        add_header(draft, buffer);
         encode(&Draft { value: buffer, ..*draft }, true)
     }
 
@@ -155,12 +163,13 @@ impl Store {
         {
             return None;
         }
-        let buffer = std::mem::take(&mut codec.buffer);
+        let (compressed_bytes, mut buffer) = (codec.buffer.len(), std::mem::take(&mut codec.buffer));
+        add_header(draft, &mut buffer);
         Some(self.put_inline(memory, &Draft { value: &buffer, ..*draft }, found).map(|()| {
             let tail = self.find(&draft.key).and_then(|(_, entry)| self.log.tail_mut(entry.location()));
             Record::mark_compressed(tail.expect("it was just stored"));
             let codec = self.codec.as_mut().expect("it has compressed the value");
-            codec.count(&buffer, 1);
+            codec.count(&buffer[buffer.len() - compressed_bytes..], 1);
             codec.buffer = buffer;
         }))
     }
@@ -202,7 +211,7 @@ impl Store {
 
     fn compress_at(&mut self, memory: &mut Memory, Cursor { at, serial }: Cursor) -> Option<usize> {
         let (record, segment) = (self.log.record(at)?, self.log.segment(at.segment));
-        let is_done = record.is_compressed() && !self.codec.as_ref()?.compressor.is_retired(record.value());
+        let is_done = record.is_compressed() && !self.codec.as_ref()?.compressor.is_retired(record.compressed_value());
         let found = (!is_done && self.is_live(record, serial)).then(|| self.find(&self.key_of(record)))??;
         self.recode(memory, found, Stream::Survivors { age: segment.age, written_s: segment.written_s })
     }
@@ -211,13 +220,13 @@ impl Store {
     fn recode(&mut self, memory: &mut Memory, (position, entry): (Position, Entry), stream: Stream) -> Option<usize> {
         let (old, chain) = (self.log.record(entry.location())?, self.log.chain_of(entry.location()));
         let (key, codec) = (self.key_of(old), self.codec.as_mut()?);
-        let plain = if old.is_compressed() { Some(codec.decompress(old.value())?) } else { None };
+        let plain = if old.is_compressed() { Some(codec.decompress(old.compressed_value())?) } else { None };
         let value = plain.as_deref().unwrap_or(stored(&self.heap, old).bytes());
         let (draft, length, expiry_ms) =
             (Draft { key, is_stub: false, value, fields: old.fields() }, value.len(), old.expires_at_ms());
         let has_dictionary = is_candidate(&draft) && codec.compressor.offer(key.bytes, value, false);
         // A hot value that cannot be compressed again would stay plain, so reads could expand all the data.
-        if !has_dictionary && old.is_compressed() && !codec.compressor.is_retired(old.value()) {
+        if !has_dictionary && old.is_compressed() && !codec.compressor.is_retired(old.compressed_value()) {
             return Some(length);
         }
         let is_wanted = has_dictionary && !codec.is_hot(key.keyspace, old.hash_high());
@@ -227,7 +236,10 @@ impl Store {
         // A read must not take the last room for writes.
         let may_grow = || memory.fits_after_eviction(Growth { bytes: length as u64, is_backlog: true }, 0);
         let record = match is_compressed {
-            true => encode(&Draft { value: &codec.buffer, ..draft }, true)?,
+            true => {
+                add_header(&draft, &mut codec.buffer);
+                encode(&Draft { value: &codec.buffer, ..draft }, true)?
+            }
             false if old.is_compressed() && may_grow() => encode(&draft, false)?,
             false => return Some(if is_wanted { length } else { length.min(*VALUE_BYTES.end()) / 16 }),
         };
@@ -235,7 +247,7 @@ impl Store {
         let location = self.log.append(memory, chain, stream, new.span(), Purpose::Copy)?;
         self.log.tail_mut(location).expect("append made room")[..record.len()].copy_from_slice(&record);
         if is_compressed {
-            codec.count(new.value(), 1);
+            codec.count(new.compressed_value(), 1);
         }
         self.free_record(memory, entry.location());
         self.repoint(memory, position, entry.moved(location, entry.frequency()), expiry_ms);

@@ -279,7 +279,9 @@ impl Store {
         }
         let value = match record.kind() {
             Kind::Dead | Kind::Inline | Kind::Packed => Stored::Inline(record.value()),
-            Kind::Compressed => Stored::Inline(self.codec.as_mut()?.expand_for_read(record.bytes())?),
+            Kind::Compressed | Kind::CompressedModule => {
+                Stored::Inline(self.codec.as_mut()?.expand_for_read(record.bytes())?)
+            }
             Kind::Stub | Kind::PackedStub | Kind::Object => stored(&self.heap, record),
         };
         Some(Item { value, record, frequency: entry.frequency() })
@@ -289,7 +291,7 @@ impl Store {
     pub fn read(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
         let mut item = self.peek(key, now_ms)?;
         if item.record.is_compressed() {
-            item.value = Stored::Inline(self.codec.as_ref()?.expand(item.record.value())?);
+            item.value = Stored::Inline(self.codec.as_ref()?.expand(item.record.compressed_value())?);
         }
         Some(item)
     }

@@ -357,7 +357,7 @@ impl Store {
     pub(super) fn kill(&mut self, memory: &mut Memory, location: Location) -> Option<HeapValue> {
         let record = self.log.record(location).expect("index entries point to records");
         if record.is_compressed() {
-            self.codec.iter_mut().for_each(|codec| codec.count(record.value(), -1));
+            self.codec.iter_mut().for_each(|codec| codec.count(record.compressed_value(), -1));
         }
         let number = record.kind().is_stub().then(|| Self::heap_number(record));
         let value = number.map(|number| {

@@ -41,14 +41,15 @@ impl Tier {
 
     #[cold]
     pub(super) fn has_dictionary(&self, record: Record<'_>) -> bool {
-        let is_held = self.held.dictionaries.iter().any(|(it, _)| it.id() == compression::id_of(record.value()));
+        let is_held =
+            self.held.dictionaries.iter().any(|(it, _)| it.id() == compression::id_of(record.compressed_value()));
         self.held.missing_count.update(|count| count + u64::from(!is_held));
         is_held
     }
 
     #[cold]
     pub(super) fn hold_dictionary(&mut self, record: Record<'_>) {
-        let (id, sequence) = (compression::id_of(record.value()), self.sequence());
+        let (id, sequence) = (compression::id_of(record.compressed_value()), self.sequence());
         match self.held.dictionaries.iter_mut().find(|(it, _)| it.id() == id) {
             Some((_, newest)) => *newest = sequence,
             None => self.held.dictionaries.extend(self.held.source.find(id).map(|it| (it, sequence))),

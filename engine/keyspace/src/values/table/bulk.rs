@@ -159,7 +159,7 @@ impl Table {
                     rest.remove(name);
                 }
             }),
-            EditOp::Put { .. } | EditOp::Expire { .. } | EditOp::Purge | EditOp::Stream(_) => {
+            EditOp::Put { .. } | EditOp::Expire { .. } | EditOp::Purge | EditOp::Stream(_) | EditOp::Module(_) => {
                 unreachable!("the operation removes elements")
             }
         }
