@@ -7,6 +7,7 @@ use interface::{Family, Module};
 #[rustfmt::skip]
 const FAMILIES: &[&Family] = &[
     &data::FAMILY,
+    &bloom::FAMILY,
 ];
 
 /// Registers all commands. Call it before settings or users are parsed, and before a `Cache` is created. Further calls

@@ -114,6 +114,11 @@ const CRATES: &[Crate] = &[
         std_banned: &["fs", "process", "thread"],
     },
     Crate {
+        directory: "engine/bloom",
+        dependencies: Some(&["interface", "protocol", "keyspace", "item", "l1"]),
+        std_banned: &["fs", "net", "os", "process", "thread", "time"],
+    },
+    Crate {
         directory: "engine/cache",
         // `slab`: clients by index. `xxhash-rust`: digests of values. `hdrhistogram`: command latencies.
         // `ring`: the hashes of passwords, and random passwords.

@@ -57,6 +57,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/scripts", Bound::Forbid),
     ("engine/interface", Bound::Forbid),
     ("engine/data", Bound::Forbid),
+    ("engine/bloom", Bound::Forbid),
     ("engine/cache", Bound::Forbid),
     ("engine/admin", Bound::Forbid),
     ("engine/families", Bound::Forbid),
