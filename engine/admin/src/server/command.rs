@@ -299,10 +299,7 @@ mod tests {
                  'complexity' 'O(1)' 'arguments' [['name' 'key' 'type' 'key' 'display_text' 'key' 'key_spec_index' \
                  :0]]]]",
             ),
-            (
-                "COMMAND LIST FILTERBY PATTERN *incr*",
-                "['incr' 'incrby' 'incrbyfloat' 'increx' 'hincrby' 'hincrbyfloat' 'zincrby']",
-            ),
+            ("COMMAND LIST FILTERBY PATTERN *incrby?*", "['incrbyfloat' 'hincrbyfloat']"),
             ("COMMAND LIST FILTERBY PATTERN config|*t", "['config|get' 'config|set' 'config|resetstat']"),
             ("COMMAND LIST FILTERBY MODULE x", "[]"),
             ("COMMAND LIST FILTERBY FOO x", "-ERR syntax error"),
