@@ -1,4 +1,4 @@
-//! Tests of the commands. The black-box tests compare them with Redis's module where that is installed.
+//! Tests of the commands, and of the encoding against payloads from Redis.
 
 use keyspace::rdb;
 use proptest::prelude::*;

@@ -8,6 +8,7 @@ use interface::{Family, Module};
 const FAMILIES: &[&Family] = &[
     &data::FAMILY,
     &bloom::FAMILY,
+    &json::FAMILY,
 ];
 
 /// Registers all commands. Call it before settings or users are parsed, and before a `Cache` is created. Further calls

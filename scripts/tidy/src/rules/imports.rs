@@ -119,6 +119,12 @@ const CRATES: &[Crate] = &[
         std_banned: &["fs", "net", "os", "process", "thread", "time"],
     },
     Crate {
+        directory: "engine/json",
+        // `ryu`: the shortest text of a float. `regex-lite`: `=~` in filters. `xxhash-rust`: repeated names.
+        dependencies: Some(&["interface", "protocol", "keyspace", "item", "itoa", "regex-lite", "ryu", "xxhash-rust"]),
+        std_banned: &["fs", "net", "os", "process", "thread", "time"],
+    },
+    Crate {
         directory: "engine/cache",
         // `slab`: clients by index. `xxhash-rust`: digests of values. `hdrhistogram`: command latencies.
         // `ring`: the hashes of passwords, and random passwords.

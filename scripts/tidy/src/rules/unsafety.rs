@@ -58,6 +58,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/interface", Bound::Forbid),
     ("engine/data", Bound::Forbid),
     ("engine/bloom", Bound::Forbid),
+    ("engine/json", Bound::Forbid),
     ("engine/cache", Bound::Forbid),
     ("engine/admin", Bound::Forbid),
     ("engine/families", Bound::Forbid),
