@@ -1,4 +1,4 @@
-//! Reads everything that a server holds, with commands that Pinion, Redis and Valkey share.
+//! Reads everything that a server holds, with the commands of Redis.
 //!
 //! Collections are read in pages, so that the test's own reads do not raise the server's peak memory.
 
@@ -9,7 +9,7 @@ use harness::check::Outcome;
 use super::client::Reply;
 use super::dataset::{DATABASES, Dataset, FILLER_PREFIX, Key, Part, Scope, Value, element};
 use super::node::Node;
-use super::writes::{GROUP, MEMCACHED_PREFIX};
+use super::writes::{BLOOM, BLOOM_ITEMS, GROUP, JSON, MEMCACHED_PREFIX};
 use super::{concurrent, objects};
 
 const PAGE: usize = 256;
@@ -51,6 +51,12 @@ pub fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec
             "string" => read_string(node, name, &replies[2], scope, &mut value)?,
             "list" => read_list(node, name, &mut value)?,
             "stream" => read_stream(node, name, &mut value)?,
+            JSON => {
+                let reply = node.call(&["JSON.RESP", name])?;
+                let members = reply.items().get(1..).unwrap_or_default().chunks_exact(2);
+                members.for_each(|member| value.set(element(member[0].text()), member[1].text()));
+            }
+            BLOOM => read_filter(node, name, &mut value)?,
             "set" | "zset" | "hash" => read_members(node, name, kind, scope, &mut value)?,
             _ => return Err(node.refusal("TYPE", &format!("{:?}", replies[0]))),
         }
@@ -84,6 +90,17 @@ fn read_string(node: &mut Node, name: &str, content: &Reply, scope: Scope, value
         let line = line.map_err(|error| node.explain("get", &error))?;
         value.set(Part::Flags, line.split(' ').nth(2).unwrap_or(&line));
     }
+    Ok(())
+}
+
+fn read_filter(node: &mut Node, name: &str, value: &mut Value) -> Outcome {
+    let items = Vec::from_iter((0..BLOOM_ITEMS).map(|it| it.to_string()));
+    let reply = node.call(&Vec::from_iter(["BF.MEXISTS", name].into_iter().chain(items.iter().map(String::as_str))))?;
+    items
+        .iter()
+        .zip(reply.items())
+        .filter(|(_, found)| found.text() == "1")
+        .for_each(|(it, _)| value.set(element(it), ""));
     Ok(())
 }
 

@@ -89,10 +89,12 @@ impl<'a> Run<'a> {
         let settings = settings.with_bucket(host.options.bucket.is_some() || trial.seed.is_multiple_of(BUCKET_EVERY));
         let settings = settings.with_load(trial.seed, host.options.eviction, host.options.clients);
         trial.describe(&settings);
+        let mut writer = Writer::new(StdRng::seed_from_u64(rng.random()), settings.volatile_policy.is_some());
+        writer.has_modules = settings.import.is_none() && settings.nodes.iter().all(|node| node.is_pinion());
         Run {
             host,
             root: trial.directory().to_owned(),
-            writer: Writer::new(StdRng::seed_from_u64(rng.random()), settings.volatile_policy.is_some()),
+            writer,
             clients: Clients::new(settings.has_clients, host.addresses(0)),
             settings,
             rng,

@@ -20,6 +20,11 @@ pub const MEMCACHED_PREFIX: &str = "memcached:";
 pub const GROUP: &str = "workers";
 /// The types, as TYPE names them.
 pub const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+/// The types that only seeds without Redis and Valkey write.
+pub const JSON: &str = "ReJSON-RL";
+pub const BLOOM: &str = "MBbloom--";
+/// A filter cannot list its items, so they are the numbers below this.
+pub const BLOOM_ITEMS: usize = 40;
 /// A large value and its copy, in database 0.
 pub const LARGE_KEYS: [&str; 2] = ["large", "large-copy"];
 /// The small keys are named `TYPE:NUMBER`, with numbers below this.
@@ -92,6 +97,8 @@ pub struct Writer {
     serial: u64,
     /// Only filler keys get a TTL, so that a `volatile-*` policy evicts no other key.
     has_filler: bool,
+    /// Documents and filters are written too.
+    pub has_modules: bool,
     /// The text from which filler values are cut.
     padding: String,
 }
@@ -99,13 +106,14 @@ pub struct Writer {
 impl Writer {
     /// A writer whose choices come from `rng`.
     pub fn new(rng: StdRng, has_filler: bool) -> Writer {
-        Writer { rng, serial: 0, has_filler, padding: String::new() }
+        Writer { rng, serial: 0, has_filler, has_modules: false, padding: String::new() }
     }
 
     /// Any small write that a primary of this product accepts.
     pub fn draw(&mut self, dataset: &Dataset, product: Product) -> Write {
         let database = if self.rng.random_ratio(1, 5) { DATABASES[1] } else { DATABASES[0] };
-        let kind = pick(&mut self.rng, &TYPES);
+        let is_module = self.has_modules && self.rng.random_ratio(1, 4);
+        let kind = pick(&mut self.rng, if is_module { &[JSON, BLOOM] } else { &TYPES });
         let key = self.key(database, kind);
         let special = match self.rng.random_range(0..20) {
             0 | 1 if product == Product::Pinion => Some(self.memcached()),
@@ -137,6 +145,8 @@ impl Writer {
             "stream" => {
                 return Write::transaction(key.database, (0..count).map(|_| self.stream_entry(key, &[], bytes)));
             }
+            JSON => return self.json_members(key, count, bytes),
+            BLOOM => return self.bloom_item(key),
             "list" => "RPUSH",
             "set" => "SADD",
             "zset" => "ZADD",
@@ -154,6 +164,27 @@ impl Writer {
             words.push(text);
         }
         Write { database: key.database, request: Request::Resp(vec![words]), edits }
+    }
+
+    /// Adds members to a document. Each is named after its serial number.
+    fn json_members(&mut self, key: &Key, count: usize, bytes: usize) -> Write {
+        let (mut members, mut edits) = (Vec::new(), vec![Edit::Set(key.clone(), Part::Type, JSON.into())]);
+        for _ in 0..count {
+            let text = self.text(bytes);
+            members.push(format!("\"{}\":\"{text}\"", self.serial));
+            edits.push(Edit::Set(key.clone(), element(&self.serial.to_string()), text));
+        }
+        Write::command(key.database, &["JSON.MERGE", &key.name, "$", &format!("{{{}}}", members.join(","))], edits)
+    }
+
+    /// Adds an item to a filter. A new filter either grows soon, or is too large to be propagated in one command.
+    fn bloom_item(&mut self, key: &Key) -> Write {
+        let capacity = if self.rng.random_ratio(1, 8) { "50000" } else { "2" };
+        let item = self.rng.random_range(0..BLOOM_ITEMS).to_string();
+        let edits =
+            [(Part::Type, BLOOM), (element(&item), "")].map(|(part, text)| Edit::Set(key.clone(), part, text.into()));
+        let words = ["BF.INSERT", &key.name, "CAPACITY", capacity, "ERROR", "1e-12", "ITEMS", &item];
+        Write::command(key.database, &words, edits.to_vec())
     }
 
     /// Sets the strings `bulk:N` for each N of `numbers`.
@@ -309,13 +340,14 @@ impl Writer {
     }
 }
 
-/// Removes the oldest element of a list, sorted set or hash.
+/// Removes the oldest element of a list, sorted set, hash or document.
 fn remove_first(key: &Key, kind: &str, value: &Value) -> Option<Write> {
     let first = value.elements().next()?;
     let words: &[&str] = match kind {
         "list" => &["LPOP", &key.name],
         "zset" => &["ZPOPMIN", &key.name],
         "hash" => &["HDEL", &key.name, first],
+        JSON => &["JSON.DEL", &key.name, first],
         _ => return None,
     };
     let parts = [Part::FieldTtl(first.to_owned()), Part::Element(first.to_owned())];

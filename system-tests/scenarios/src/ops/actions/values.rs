@@ -7,7 +7,7 @@ use crate::ops::dataset::Key;
 use crate::ops::history::{Edit, Promise};
 use crate::ops::run::Run;
 use crate::ops::settings::{Save, pick};
-use crate::ops::writes::{LARGE_KEYS, TYPES, Write};
+use crate::ops::writes::{JSON, LARGE_KEYS, TYPES, Write};
 
 const BATCH_BYTES: usize = 100_000;
 const BATCH_ELEMENTS_MAX: usize = 2000;
@@ -35,6 +35,12 @@ pub fn fill(run: &mut Run) -> Outcome {
     run.send(Write::delete(0, &[&key.name]))?;
     let write = run.writer.add(&key, kind, elements, 200);
     run.send(write)?;
+    if run.writer.has_modules {
+        let key = Key::new("medium-document");
+        run.send(Write::delete(0, &[&key.name]))?;
+        let write = run.writer.add(&key, JSON, elements, 200);
+        run.send(write)?;
+    }
     run.demote()
 }
 

@@ -53,7 +53,7 @@ fn reports_no_outage(run: &Run) -> Result<(), String> {
     Ok(())
 }
 
-/// Stores the large value and the function.
+/// Stores the large value, the function, and a document and a filter in the slot of each list.
 pub fn preload(run: &mut Run) -> Outcome {
     let members = (0..LARGE_MEMBERS).flat_map(|number| [number.to_string(), format!("player:{number}")]);
     let add: Vec<String> = ["ZADD", LARGE_KEY].into_iter().map(String::from).chain(members).collect();
@@ -66,6 +66,9 @@ pub fn preload(run: &mut Run) -> Outcome {
     for key in KEYS {
         on_owner(run, |node| {
             node.call(["LLEN", key])?;
+            let ([document, filter], size) = (module_keys(key), module_size(key));
+            node.call(["JSON.SET", &document, "$", &format!("[{}0]", "0,".repeat(size - 1))])?;
+            node.call(["BF.INSERT", &filter, "CAPACITY", &size.to_string(), "ITEMS", key])?;
             node.call(["FUNCTION", "LOAD", "REPLACE", LIBRARY])?;
             confirm(node)
         })?;
@@ -73,9 +76,21 @@ pub fn preload(run: &mut Run) -> Outcome {
     demote_preloaded(run)
 }
 
-/// Evicts the large sorted set to the SSD, if there is one. Nothing reads it before the next check.
+fn module_keys(list: &str) -> [String; 2] {
+    ["document", "filter"].map(|kind| format!("{{{list}}}:{kind}"))
+}
+
+/// The elements of a list's document, and the capacity of its filter. Half of them migrate as large values.
+fn module_size(list: &str) -> usize {
+    if KEYS.iter().step_by(2).any(|it| *it == list) { 100_000 } else { 100 }
+}
+
+/// Evicts the large sorted set, and some documents and filters, to the SSD if there is one. Nothing reads them before
+/// the next check.
 fn demote_preloaded(run: &mut Run) -> Outcome {
-    if run.plan.has_ssd { on_owner(run, |node| node.call(["PINION", "DEMOTE", LARGE_KEY]).map(drop)) } else { Ok(()) }
+    let keys = KEYS[..2].iter().flat_map(|list| module_keys(list)).chain([LARGE_KEY.to_owned()]);
+    let keys = Vec::from_iter(keys.filter(|_| run.plan.has_ssd));
+    keys.iter().try_for_each(|key| on_owner(run, |node| node.call(["PINION", "DEMOTE", key]).map(drop)))
 }
 
 /// Checks what `preload` has stored.
@@ -85,6 +100,13 @@ pub fn check_preloaded(run: &mut Run) -> Outcome {
         return Err(Check::ConfirmedWriteLost.violated(format!("{LARGE_KEY} has {count} of {LARGE_MEMBERS} members")));
     }
     for key in KEYS {
+        let [document, filter] = module_keys(key);
+        let length = on_owner(run, |node| node.call(["JSON.ARRLEN", &document]))?.as_integer();
+        let is_found = on_owner(run, |node| node.call(["BF.EXISTS", &filter, key]))?.as_integer() == Some(1);
+        if length != Some(module_size(key) as i64) || !is_found {
+            let detail = format!("{document} has {length:?} elements, and {filter} has its item: {is_found}");
+            return Err(Check::ConfirmedWriteLost.violated(detail));
+        }
         let libraries = on_owner(run, |node| node.call(["LLEN", key]).and_then(|_| node.call(["FUNCTION", "LIST"])))?;
         if libraries.items().is_empty() {
             return Err(Check::FunctionMissing.violated(format!("the owner of {key} has no function")));
