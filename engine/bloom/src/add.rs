@@ -97,7 +97,8 @@ pub const MADD: Spec = Spec {
 
 pub fn add(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let mut results = add_all(dataset, &call.key(), Some(&DEFAULTS), call.args_from(2))?;
-    match call.is(&ADD) {
+    // Redis also propagates a BF.ADD that has found its filter full, and an error would stop a replica.
+    match call.is(&ADD) && !dataset.is_replaying() {
         true => reply.boolean(results.swap_remove(0)?),
         false => reply_all(&results, reply),
     }
@@ -214,7 +215,11 @@ fn add_all(
             layer.and_then(|layer| add_some(dataset, key, Some(layer), &rest[..1], &results))
         };
         is_counted = true;
-        results.borrow_mut().extend(result.err().map(Err));
+        match result {
+            // A replica must not go on without an item that its primary has.
+            Err(error) if error == CommandError::NO_ROOM && dataset.is_replaying() => return Err(error),
+            result => results.borrow_mut().extend(result.err().map(Err)),
+        }
     }
     if !is_counted {
         dataset.touch(key);

@@ -72,6 +72,18 @@ fn a_filter_is_copied_in_chunks() {
     rig.check(&[("BF.LOADCHUNK g 12 12345678", "-ERR invalid chunk - Too big for current filter")]);
 }
 
+/// The payload is from Redis 8.8, after the same BF.INSERT.
+#[test]
+fn a_filter_has_the_bits_and_the_encoding_of_redis() {
+    let hex = "07813016e5a289bef80402030202020502020202047b14ae47e17a743f020804e9862fb2350e2640024040020005080244208c105209\
+               2102020204047b14ae47e17a643f0209044af7d49edef02840024040020005083800000700c001000201000e003971cdf59baf670d";
+    let payload = Vec::from_iter((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()));
+    let mut rig = Rig::new();
+    assert_eq!(rig.run_args(&[b"RESTORE", b"k", b"0", &payload]), "+OK");
+    rig.check(&[("BF.MEXISTS k a b c d", "[:1 :1 :1 :0]"), ("BF.INSERT own CAPACITY 2 ITEMS a b c", "[:1 :1 :1]")]);
+    assert_eq!(rdb::strip_footer(&rig.bulk("DUMP own")), rdb::strip_footer(&payload));
+}
+
 proptest! {
     #[test]
     fn a_damaged_payload_is_refused_or_usable(changes in proptest::collection::vec((0usize..999, any::<u8>()), 1..4)) {

@@ -54,8 +54,9 @@ fn calculate(request: &Request<'_>, (of_integers, of_floats): Arithmetic) -> Res
         // As in Redis, an invalid operand is an error only if it is needed.
         let result = match (value.number(), *operand.insert(operand.map_or_else(parse, Ok)?)) {
             (old @ Number::Integer(a), Number::Integer(b)) => {
-                let fits =
-                    |it: &i128| i64::try_from(*it).is_ok() || old.as_i64().is_none() && u64::try_from(*it).is_ok();
+                // Inside an array of integers, Redis lets any of them become unsigned.
+                let may_be_unsigned = old.as_i64().is_none() || request.context.is_replayed;
+                let fits = |it: &i128| i64::try_from(*it).is_ok() || may_be_unsigned && u64::try_from(*it).is_ok();
                 Number::Integer(of_integers(a, b).filter(fits).ok_or(CommandError::text("ERR numeric overflow"))?)
             }
             (a, b) => {

@@ -117,3 +117,16 @@ fn changes_are_published_as_module_events() {
     let messages = ["set", "arrappend", "del"].map(|it| format!("['message' '__keyspace@0__:k' 'json.{it}']"));
     rig.check_messages(&messages.each_ref().map(|it| (subscriber, it.as_str())));
 }
+
+#[test]
+fn a_payload_of_redis_8_8_is_restored_and_dumped_as_text() {
+    let hex = "078145e25238df912c040539a56161d84d46010002002c016162d85444003800bd6163a262c3a9f6616426616583fb3fb999999999\
+               999a6178f561661bffffffffffffffff000e000a03833ec9dc7d70";
+    let payload = Vec::from_iter((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()));
+    let mut rig = Rig::new();
+    assert_eq!(rig.run_args(&[b"RESTORE", b"k", b"0", &payload]), "+OK");
+    let text = r#"{"a":[1,2,300],"b":[0.5,-1.25],"c":{"é":null,"d":-7},"e":[0.1,"x",true],"f":18446744073709551615}"#;
+    rig.check(&[("JSON.GET k", &format!("'{text}'"))]);
+    let expected = [&payload[..9], &[3, 5, 0x40, text.len() as u8], text.as_bytes(), &[0]].concat();
+    assert_eq!(keyspace::rdb::strip_footer(&rig.bulk("DUMP k")), Some(&expected[..]));
+}
