@@ -22,7 +22,7 @@ use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::Config;
 use crate::copies::HotCopies;
-use crate::dispatch::handlers::Handler;
+use crate::dispatch::handlers::Handlers;
 use crate::dispatch::room::Progress;
 use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::steps::LongCommands;
@@ -48,7 +48,7 @@ pub struct Cache {
     /// The keys. `Cache` dereferences to it; name the field to borrow it together with another one.
     pub dataset: Dataset,
     /// What runs each command, by its index.
-    pub(super) handlers: &'static [Handler],
+    pub(super) handlers: &'static Handlers,
     /// Requests that wait for the SSD.
     pub fetches: DiskFetches,
     /// Calls, times and errors by command.

@@ -31,7 +31,10 @@ pub(super) enum Handler {
     Core(fn(&mut Cache, &Call<'_>, &mut Reply<'_>) -> Outcome),
 }
 
-static HANDLERS: OnceLock<Vec<Handler>> = OnceLock::new();
+/// Indexed by `Command`.
+pub(super) type Handlers = [Handler; spec::COMMANDS_MAX];
+
+static HANDLERS: OnceLock<Handlers> = OnceLock::new();
 
 /// Registers the commands of the process, after its modules. Only the first call has an effect.
 pub fn register(families: &[&'static Family], lists: &[&'static [CoreCommand]]) {
@@ -39,14 +42,13 @@ pub fn register(families: &[&'static Family], lists: &[&'static [CoreCommand]]) 
         let of_families = families.iter().flat_map(|it| it.specs()).map(|(spec, run)| (spec, Handler::Data(run)));
         let of_lists = lists.iter().copied().flatten().map(|(spec, run)| (spec, Handler::Core(*run)));
         let (specs, handlers): (Vec<_>, Vec<_>) = of_families.chain(of_lists).unzip();
-        let mut by_index = Vec::from_iter(spec::register(&specs).into_iter().zip(handlers));
-        by_index.sort_unstable_by_key(|(command, _)| command.index());
-        by_index.into_iter().map(|(_, handler)| handler).collect()
+        let mut by_index = [Handler::Data(interface::container); _];
+        spec::register(&specs).into_iter().zip(handlers).for_each(|(command, it)| by_index[command.index()] = it);
+        by_index
     });
 }
 
-/// The handlers, indexed by `Command`.
-pub(super) fn all() -> &'static [Handler] {
+pub(super) fn all() -> &'static Handlers {
     HANDLERS.get().expect("the program has registered its commands")
 }
 

@@ -265,17 +265,16 @@ impl Cache {
             keyspace: Keyspace(0),
             place: KeyPlace { slot: 0, hash: 0 },
         };
-        let Some(mut command) = Command::find(request.name()) else { return prepared };
-        if command.shape().is_container {
+        let Some((mut command, mut shape)) = Command::find_with_shape(request.name()) else { return prepared };
+        if shape.is_container {
             match in_container(command, request) {
-                Ok(found) => command = found,
+                Ok(found) => (command, shape) = (found, found.shape()),
                 Err(error) => {
                     prepared.lookup = Lookup::Invalid(error);
                     return prepared;
                 }
             }
         }
-        let shape = command.shape();
         if !shape.takes(request.len()) {
             prepared.lookup = Lookup::Invalid(LookupError::Arity(command));
             return prepared;

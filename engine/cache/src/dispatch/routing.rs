@@ -83,7 +83,7 @@ fn usable_cores(cache: &Cache) -> CoreSet {
 /// Routes a command that may need other cores; `None` if it can run here.
 pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
-    let (shape, flags) = (command.shape(), command.spec().flags);
+    let shape = command.shape();
     if !shape.is_routed {
         return None;
     }
@@ -92,7 +92,7 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
     }
     let cores = owners::cores_needed(cache, cx, command)?;
     if usable_cores(cache).contains_all(cores) {
-        return (flags & flag::RUNS_SCRIPT != 0).then(|| script::run_or_borrow(cache, cx, command, reply));
+        return command.has(flag::RUNS_SCRIPT).then(|| script::run_or_borrow(cache, cx, command, reply));
     }
     // A multi-key command that may wait for the SSD or an origin needs a job, which only the client's core can run.
     let is_many = shape.may_wait || shape.has_more_keys && request.len() > usize::from(shape.first_key) + 1;
@@ -105,7 +105,7 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
         }
         let may_leave = match attachment::needs_attachment(command) {
             true => attachment::may_attach(cache, cx, command),
-            false => !command.spec().keys.is_empty() && flags & flag::NEEDS_SESSION == 0,
+            false => !command.spec().keys.is_empty() && !command.has(flag::NEEDS_SESSION),
         };
         if may_leave {
             owners::begin_remote(cache, client, command);

@@ -115,11 +115,18 @@ const EMPTY_BUCKET: Command = Command(u16::MAX);
 
 struct Table {
     buckets: [Command; BUCKET_COUNT],
-    packed_names: [u128; COMMANDS_MAX],
-    shapes: [Shape; COMMANDS_MAX],
-    specs: Vec<&'static Spec>,
+    entries: [Entry; COMMANDS_MAX],
     /// In the order of registration, with each container followed by its subcommands.
     listed: Vec<Command>,
+}
+
+/// One cache line.
+#[derive(Clone, Copy)]
+#[repr(align(64))]
+struct Entry {
+    packed_name: u128,
+    shape: Shape,
+    spec: &'static Spec,
 }
 
 static TABLE: OnceLock<Table> = OnceLock::new();
@@ -143,7 +150,7 @@ impl Command {
     /// The command's metadata.
     #[inline]
     pub fn spec(self) -> &'static Spec {
-        table().specs[self.index()]
+        table().entries[self.index()].spec
     }
 
     /// True if its spec has any of these bits of `flag`.
@@ -177,7 +184,7 @@ impl Command {
     /// The command's routing data.
     #[inline]
     pub fn shape(self) -> &'static Shape {
-        &table().shapes[self.index()]
+        &table().entries[self.index()].shape
     }
 
     /// All commands, including containers and subcommands.
@@ -208,20 +215,25 @@ impl Command {
     }
 
     /// Looks up a top-level command or container, ignoring case.
-    #[inline(always)]
+    #[inline]
     pub fn find(name: &[u8]) -> Option<Command> {
+        Command::find_with_shape(name).map(|(command, _)| command)
+    }
+
+    /// Like `find`. The request path gets the shape from here, which saves a second look into the table.
+    #[inline(always)]
+    pub fn find_with_shape(name: &[u8]) -> Option<(Command, &'static Shape)> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return Command::find_long(name);
+            return Command::find_long(name).map(|command| (command, command.shape()));
         }
         let (table, word) = (table(), padded(name) | LOWER_CASE);
         let mut at = bucket(word);
         loop {
             let command = table.buckets[at];
+            let entry = table.entries.get(command.index())?;
             // Leading zero bytes look like padding, so compare the length too.
-            if *table.packed_names.get(command.index())? == word
-                && usize::from(table.shapes[command.index()].name_bytes) == name.len()
-            {
-                return Some(command);
+            if entry.packed_name == word && usize::from(entry.shape.name_bytes) == name.len() {
+                return Some((command, &entry.shape));
             }
             at = (at + 1) % BUCKET_COUNT;
         }
@@ -246,13 +258,13 @@ impl fmt::Debug for Command {
 
 impl Table {
     fn new(specs: &[&'static Spec], commands: &[Command]) -> Table {
-        let (buckets, packed_names, shapes) = ([EMPTY_BUCKET; _], [0; _], [Shape::default(); _]);
-        let mut table = Table { buckets, packed_names, shapes, specs: specs.to_vec(), listed: Vec::new() };
+        let unused = Entry { packed_name: 0, shape: Shape::default(), spec: &Spec::PLAIN };
+        let mut table = Table { buckets: [EMPTY_BUCKET; _], entries: [unused; _], listed: Vec::new() };
         let all = Vec::from_iter(specs.iter().zip(commands).map(|(spec, command)| (*spec, *command, spec.container())));
         for (spec, command, container) in &all {
             let subcommands = all.iter().filter(|other| other.2 == Some(spec.name)).map(|other| other.1);
-            table.specs[command.index()] = spec;
-            table.shapes[command.index()] = Shape::of(spec, subcommands.clone().next().is_some());
+            let shape = Shape::of(spec, subcommands.clone().next().is_some());
+            table.entries[command.index()] = Entry { shape, spec, ..unused };
             if container.is_none() {
                 table.listed.extend([*command].into_iter().chain(subcommands));
                 table.add_name(*command, spec.name);
@@ -272,10 +284,10 @@ impl Table {
         let word = padded(name.as_bytes()) | LOWER_CASE;
         let mut at = bucket(word);
         while self.buckets[at] != EMPTY_BUCKET {
-            assert!(self.packed_names[self.buckets[at].index()] != word, "{name} is registered twice");
+            assert!(self.entries[self.buckets[at].index()].packed_name != word, "{name} is registered twice");
             at = (at + 1) % BUCKET_COUNT;
         }
-        (self.buckets[at], self.packed_names[command.index()]) = (command, word);
+        (self.buckets[at], self.entries[command.index()].packed_name) = (command, word);
     }
 }
 

@@ -10,17 +10,21 @@ const SHORT_ESCAPES: [(u8, u8); 7] =
 #[inline]
 pub fn plain_run(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 255;
-    let (words, tail) = bytes[..bytes.len().min(SCANNED_AT_ONCE)].as_chunks::<8>();
-    for (number, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
+    let mut length = 0;
+    while let Some(word) = bytes[length..].first_chunk().map(|word| u64::from_le_bytes(*word)) {
         // The high bit of the first byte below `bound` is the lowest that is set.
-        let below = |word: u64, bound: u64| word.wrapping_sub(ONES * bound) & !word & ONES << 7;
-        let found = below(word, 0x20) | below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5C), 1);
+        let below = |word: u64, bound: u64| word.wrapping_sub(ONES * bound) & !word;
+        // Flipping this bit puts the quote right after the control characters.
+        let found = (below(word ^ (ONES * 2), 0x21) | below(word ^ (ONES * 0x5C), 1)) & (ONES << 7);
         if found != 0 {
-            return number * 8 + found.trailing_zeros() as usize / 8;
+            return length + found.trailing_zeros() as usize / 8;
+        }
+        length += 8;
+        if length == SCANNED_AT_ONCE {
+            return length;
         }
     }
-    words.len() * 8 + tail.iter().take_while(|byte| !needs_escape(**byte)).count()
+    length + bytes[length..].iter().take_while(|byte| !needs_escape(**byte)).count()
 }
 
 pub fn needs_escape(byte: u8) -> bool {
