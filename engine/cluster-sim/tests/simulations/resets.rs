@@ -74,3 +74,27 @@ fn the_other_primaries_keep_serving_after_the_leader_is_reset() {
         assert_eq!([members[1].ask("SET c 1"), members[2].ask("SET a 1")], ["ok", "ok"]);
     });
 }
+
+#[test]
+fn a_node_whose_disk_is_full_while_it_joins_or_resets_goes_on_afterwards() {
+    simulated(|| {
+        let members = [(); 2].map(|()| Member::start());
+        assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+        for (count, command) in [format!("CLUSTER MEET 127.0.0.1 {}", members[0].server.port), "CLUSTER RESET".into()]
+            .into_iter()
+            .enumerate()
+        {
+            let server = &members[1].server;
+            members[1].wait_for_reply("CLUSTER INFO", |info| !info.contains("cluster_voters:0"));
+            server.process.host().with(|host| host.is_full = true);
+            members[1].ask(&command);
+            cluster_sim::wait_until("the disk fails", || server.log().matches("takes no part in its").count() > count);
+            server.process.host().with(|host| host.is_full = false);
+            cluster_sim::wait_until("it goes on", || server.log().matches("can be written again").count() > count);
+            if count == 0 {
+                members[1].wait_for_reply("CLUSTER INFO", |info| !info.contains("cluster_voters:0"));
+                join(&members);
+            }
+        }
+    });
+}

@@ -258,6 +258,8 @@ struct Inner {
     standing: Mutex<recovery::Standing>,
     healths: Mutex<Healths>,
     users: Mutex<users::UserState>,
+    /// A disk error that has interrupted an order, perhaps after Raft had been stopped for it.
+    interruption: Mutex<Option<Error>>,
     /// The leader has answered a report.
     reported: Notify,
     warnings: RateLimitedLog,
@@ -314,6 +316,7 @@ impl Member {
             standing: Mutex::default(),
             healths: Mutex::default(),
             users: Mutex::default(),
+            interruption: Mutex::default(),
             reported: Notify::new(),
             warnings: RateLimitedLog::default(),
             instances: Mutex::default(),
@@ -419,6 +422,9 @@ impl Member {
             };
             if let Err(why) = outcome {
                 tracing::warn!("the cluster change failed: {why}");
+                if why.is_of_disk() {
+                    *lock(&self.0.interruption) = Some(why);
+                }
             }
         }
     }

@@ -177,6 +177,12 @@ impl Member {
         if let Some((member, status)) = errors.find(|(_, status)| status.code() == Code::Unauthenticated) {
             self.0.warnings.warn(format!("{member} refuses this node: {}", status.message()));
         }
+        if replies().next().is_none() {
+            // A leader with a shorter node timeout may be the one that forgets this node while it is cut off.
+            let is_past =
+                |(until, _): &mut (Duration, _)| self.0.host.now() > *until + REMOVED_WITHIN.of(Duration::ZERO);
+            lock(&self.0.standing).up_until.take_if(is_past);
+        }
         if let Some(why) = replies().find_map(|(_, reply)| self.reason_to_rejoin(reply)) {
             tracing::warn!("{why}; this node discards its Raft log and joins again");
             self.revoke();

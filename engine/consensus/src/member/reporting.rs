@@ -45,7 +45,8 @@ impl Member {
     pub(super) async fn run_reporter(&self) -> Error {
         let (mut timing, mut late_count) = (self.timing(), 0);
         loop {
-            if let Some(why) = self.find_fault() {
+            let interruption = lock(&self.0.interruption).take();
+            if let Some(why) = self.find_fault().or(interruption) {
                 return why;
             }
             let has_surveyed = lock(&self.0.standing).has_surveyed || self.known_view().nodes().len() == 1;
