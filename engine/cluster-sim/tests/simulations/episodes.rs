@@ -270,6 +270,29 @@ fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
 }
 
 #[test]
+fn a_node_that_a_leader_with_a_shorter_timeout_forgets_joins_again() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { lease: ms(15_000), ..Settings::default() });
+        let shards = cluster.survey().shards;
+        let spare = shards.iter().find(|shard| shard.len() > 2).unwrap()[2];
+        let (others, shorten) =
+            ((0..5).filter(|it| *it != spare), Kind::Command("CONFIG SET cluster-node-timeout 1000"));
+        pass(&cluster, &Vec::from_iter(others.map(|it| (it, shorten, 500, 0)).chain([(spare, CUT, 0, 45_000)])));
+        cluster.server(spare).log_line("the cluster has forgotten this node");
+    });
+}
+
+#[test]
+fn a_promoted_replica_whose_disk_hangs_is_replaced_without_a_grace_period() {
+    simulated(|| {
+        let cluster = one_shard(Settings { persistence: "--appendonly=yes", ..Settings::default() });
+        let leader = cluster.survey().leader;
+        let replica = *cluster.survey().shards[0][1..].iter().find(|it| Some(**it) != leader).unwrap();
+        pass(&cluster, &[(replica, Kind::HungDisk, 0, 9000), (replica, Kind::Command("CLUSTER FAILOVER"), 130, 0)]);
+    });
+}
+
+#[test]
 fn a_failover_without_a_majority_does_not_happen_when_the_majority_returns() {
     simulated(|| {
         let cluster = Cluster::form(Settings { node_count: 6, ..Settings::default() });

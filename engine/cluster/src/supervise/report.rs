@@ -61,6 +61,7 @@ pub struct Promotion {
     /// to tell how far behind it is.
     pub missed: Duration,
     /// Only if no replica with all items from its primary's SSD has the same writes, or can fetch them.
+    /// A restarted primary sets it if its SSD tier has come up empty.
     pub lacks_ssd_items: bool,
     /// The offset from which another replica can fetch its writes without a full sync; `None` in older versions.
     pub kept_from: Option<u64>,

@@ -55,6 +55,18 @@ struct Candidate {
     is_fresh: bool,
 }
 
+impl Candidate {
+    fn has_ssd_items(&self) -> bool {
+        self.report.offset > 0 && !self.report.promotion.lacks_ssd_items
+    }
+
+    /// True if it has every write of a primary that still reports, even one that has stalled before it could serve.
+    fn has_all(&self, primary: &NodeState) -> bool {
+        let [own, its] = [self.report.position, primary.report.position].map(|it| (it.term, it.offset));
+        self.is_valid && self.report.offset > 0 && its.0 > 0 && own >= its
+    }
+}
+
 impl Supervisor {
     /// Why a primary may have to be replaced.
     pub(super) fn trouble_of(&self, primary: NodeId, now: Duration) -> Option<Cause> {
@@ -101,7 +113,7 @@ impl Supervisor {
         let (candidates, stay) =
             (self.candidates(view, primary, now), if is_loading { Step::Wait } else { Step::Keep });
         let is_replaced = |dead: &Node| view.nodes().iter().any(|node| node.replaces(dead));
-        let is_any_fresh = candidates.iter().any(|it| it.is_fresh);
+        let is_any_fresh = candidates.iter().any(|it| it.is_fresh || cause == Cause::Stalled && it.has_all(&known));
         if !is_any_fresh {
             if own.is_some() || is_replaced(primary) {
                 let mut missing = view
@@ -121,18 +133,19 @@ impl Supervisor {
                 }
             }
         }
-        let Some(best) = candidates.iter().max_by_key(|it| (it.rank, it.id)) else { return stay };
+        let Some(best) = candidates.iter().max_by_key(|it| (it.rank, it.has_ssd_items(), it.id)) else { return stay };
         let has_time =
             is_patient && self.known[&best.id].halt_ordered_at.is_none_or(|at| now < at + self.timing.grace());
+        // A primary that has come back without its SSD items loses a tie with a replica that has them.
+        let is_lesser = has_time && known.report.promotion.lacks_ssd_items && best.has_ssd_items();
+        let own = own.map(|rank| if is_lesser && rank == best.rank { NO_DATA } else { rank });
         let successor =
             choose(&candidates, best, has_time).filter(|it| cause != Cause::Stalled || it.report.stall.is_none());
         if best.rank == NO_DATA || successor.is_none() && own.is_none() {
             return stay;
         }
         let mut loading = self.live_replicas(view, id, now).filter(|(_, it)| it.report.is_loading);
-        // Until it has been told to halt, a loading replica could finish and acknowledge more writes.
-        let is_told = |it: NodeState| it.halt_ordered_at.is_some_and(|at| at < it.reported_at);
-        if candidates.iter().any(|it| !it.is_final) || loading.clone().any(|(_, it)| !is_told(it)) {
+        if candidates.iter().any(|it| !it.is_final) || loading.clone().any(|(_, it)| !is_told_to_halt(&it)) {
             return Step::Wait;
         }
         let is_ahead = |it: &NodeState| rank_of_files(it.report.position, primary) > own.max(Some(best.rank));
@@ -214,6 +227,11 @@ impl Supervisor {
             known.served_until.map_or((self.elected_at, self.timing.lease), |at| (at, Duration::ZERO));
         (served_until + stale_for).saturating_sub(replica.reported_at + election)
     }
+}
+
+/// Until then, a loading replica could finish and acknowledge more writes.
+fn is_told_to_halt(replica: &NodeState) -> bool {
+    replica.halt_ordered_at.is_some_and(|at| at < replica.reported_at)
 }
 
 /// `None` if the files are from another shard.

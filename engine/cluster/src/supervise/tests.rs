@@ -331,6 +331,16 @@ fn a_complete_replica_fetches_the_writes_of_one_that_lacks_ssd_items() {
 }
 
 #[test]
+fn a_restarted_primary_without_its_ssd_items_loses_only_a_tie() {
+    let lacking = |report| Report { promotion: Promotion { lacks_ssd_items: true, ..Promotion::default() }, ..report };
+    let outcome = |primary, second| Scene::new().pass(20, &shard(primary, second, lacking(synced(50))));
+    assert_eq!(outcome(lacking(files(5, 50)), synced(50)), failover(2, false));
+    assert_eq!(outcome(files(5, 50), synced(50)), None);
+    assert_eq!(outcome(lacking(files(5, 51)), synced(50)), None);
+    assert_eq!(outcome(lacking(files(5, 50)), lacking(synced(50))), None);
+}
+
+#[test]
 fn settings_decide_which_replicas_are_promoted() {
     let limited = Promotion { lag_max: Some(TENTH * 100), ..Promotion::default() };
     let down = Some(Change::Health { node: id(1), is_down: true });

@@ -189,6 +189,8 @@ impl ServerHost {
         let (shard, mut copy) = (Position::shard_of(own.shard_id()), clustering.copy());
         if !copy.is_writer || copy.position.shard != shard {
             copy.begin_term(shard, view.epoch());
+            // A primary has, by definition, every item that counts.
+            self.parts.replica_role.set_lacks_ssd_items(false);
         }
         clustering.set_has_copy(true);
     }
@@ -292,7 +294,9 @@ impl Host for ServerHost {
         if state.has_reported_as_primary {
             let (offset, stale_for) = (primary_role.stats().offset, copy.is_writer.then_some(Duration::ZERO));
             state.wrote_at = copy.is_writer.then(|| self.now());
-            return Report { offset, stale_for, ..common };
+            let lacks_ssd_items = !copy.is_writer && replica_role.lacks_ssd_items();
+            let promotion = Promotion { lacks_ssd_items, ..common.promotion };
+            return Report { offset, stale_for, promotion, ..common };
         }
         let ReplicaLinkStats { has_halted, whole_until_ms, .. } = link;
         // A replica that has moved to another shard still has the offset of its old one.

@@ -163,8 +163,8 @@ impl ReplicaLink {
             if target.primary.is_some() {
                 // No command is in flight here, so the data matches the position.
                 self.replica_role.update_stats(target.revision, |stats| stats.applied = self.position.known());
-            } else {
-                // A primary has, by definition, every item that counts.
+            } else if self.clustering.is_none() {
+                // A primary has, by definition, every item that counts. In a cluster, the leader decides first.
                 self.replica_role.set_lacks_ssd_items(false);
             }
             let (must_halt, is_loading) = (self.replica_role.must_halt(), self.is_loading_files());
