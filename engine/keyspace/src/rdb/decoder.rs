@@ -12,6 +12,8 @@
 use std::borrow::Cow;
 
 use super::listpack::{self, Items};
+use super::module::TypeId;
+use super::paged_decoder::PagedDecoder;
 use super::reader::Reader;
 use super::stream_decoder::StreamDecoder;
 use super::{kind, module, ziplist, zipmap};
@@ -54,6 +56,7 @@ enum State {
     Collection(Collection),
     Stream(Box<StreamDecoder>),
     Module(Option<Built>),
+    Paged(Box<PagedDecoder>),
     Damaged,
     TooLarge,
 }
@@ -112,7 +115,8 @@ impl Decoder {
                 State::String(string @ None) => reader.string().map(|bytes| *string = Some(owned(bytes, stepper))),
                 State::Collection(collection) => collection.step(&mut reader, self.bytes_max, stepper),
                 State::Stream(stream) => stream.step(&mut reader),
-                State::Module(value @ None) => module::read(&mut reader, stepper).map(|built| *value = Some(built)),
+                State::Module(None) => begin_module(&mut reader, stepper).map(|state| self.state = state),
+                State::Paged(paged) => paged.step(&mut reader, stepper),
                 State::String(Some(_)) | State::Module(Some(_)) | State::Damaged => None,
                 State::TooLarge => return,
             };
@@ -136,6 +140,7 @@ impl Decoder {
             State::String(_) | State::Module(_) | State::Damaged | State::TooLarge => 0,
             State::Collection(collection) => collection.builder.held_bytes(),
             State::Stream(stream) => stream.held_bytes(),
+            State::Paged(paged) => paged.held_bytes(),
         }
     }
 
@@ -146,8 +151,18 @@ impl Decoder {
             State::Collection(Collection { builder, left: Some(0), .. }) => builder.finish(),
             State::Stream(stream) => stream.finish(),
             State::Module(value) => value,
+            State::Paged(paged) => paged.finish(),
             State::Collection(_) | State::Damaged | State::TooLarge => None,
         }
+    }
+}
+
+/// Reads the type of a module value, and the whole value unless that can come in chunks.
+fn begin_module(reader: &mut Reader<'_>, stepper: &Stepper<'_>) -> Option<State> {
+    let id = TypeId(reader.length()?);
+    match PagedDecoder::new(id) {
+        Some(paged) => Some(State::Paged(Box::new(paged))),
+        None => module::read(id, reader, stepper).map(|built| State::Module(Some(built))),
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Invariants
 //! - Memory is allocated only for bytes that have actually arrived.
-//! - A chunk of a value ends where the decoder can pause: after an element, a listpack or a pending entry.
+//! - A chunk of a value ends where the decoder can pause: after an element, a listpack or a pending entry, or
+//!   inside a string of a module value that has its body in its strings.
 
 use std::io::{self, Read};
 
@@ -182,7 +183,13 @@ impl<R: Read> Input<R> {
 
     #[inline(always)]
     fn skip_string(&mut self) -> Result<(), FileError> {
-        let bytes = match self.length_or_special()? {
+        let prefix = self.length_or_special()?;
+        self.skip_string_after(prefix)
+    }
+
+    #[inline(always)]
+    fn skip_string_after(&mut self, prefix: Result<u64, u8>) -> Result<(), FileError> {
+        let bytes = match prefix {
             Ok(bytes) => bytes,
             Err(special::INT8) => 1,
             Err(special::INT16) => 2,
@@ -221,7 +228,7 @@ impl<R: Read> Input<R> {
         match kind {
             _ if kind == kind::STRING || kind::is_one_string(kind) => self.skip_string(),
             kind::LIST | kind::SET | kind::LIST_QUICKLIST => self.each(chunks, |input, _| input.skip_string()),
-            kind::MODULE => self.module_value(),
+            kind::MODULE => self.module_fields(chunks),
             kind::HASH => self.each(chunks, |input, _| input.skip_pair()),
             kind::ZSET => self.each(chunks, |input, _| {
                 input.skip_string()?;
@@ -257,14 +264,19 @@ impl<R: Read> Input<R> {
     ) -> Result<(), FileError> {
         for _ in 0..self.length()? {
             pass(self, chunks)?;
-            if let (Some(chunks), Some(from)) = (&mut *chunks, self.kept_from)
-                && self.kept.len() + self.at - from >= CHUNK_BYTES
-            {
-                self.gather();
-                chunks(std::mem::take(&mut self.kept));
-            }
+            self.end_chunk_if_full(chunks);
         }
         Ok(())
+    }
+
+    #[inline(always)]
+    fn end_chunk_if_full(&mut self, chunks: &mut Chunks<'_, '_>) {
+        if let (Some(chunks), Some(from)) = (chunks, self.kept_from)
+            && self.kept.len() + self.at - from >= CHUNK_BYTES
+        {
+            self.gather();
+            chunks(std::mem::take(&mut self.kept));
+        }
     }
 
     fn stream(&mut self, kind: u8, chunks: &mut Chunks<'_, '_>) -> Result<(), FileError> {
@@ -296,13 +308,25 @@ impl<R: Read> Input<R> {
 
     /// Skips the fields of a module's data.
     pub fn module_value(&mut self) -> Result<(), FileError> {
+        self.module_fields(&mut None)
+    }
+
+    fn module_fields(&mut self, chunks: &mut Chunks<'_, '_>) -> Result<(), FileError> {
         loop {
             match self.length()? {
                 tag::END => return Ok(()),
                 tag::SIGNED | tag::UNSIGNED => self.lengths(1)?,
                 tag::FLOAT => self.skip(4)?,
                 tag::DOUBLE => self.skip(8)?,
-                tag::STRING => self.skip_string()?,
+                tag::STRING => match self.length_or_special()? {
+                    Ok(mut left) => {
+                        while left > 0 {
+                            left -= self.piece(left.min(CHUNK_BYTES as u64))?.len() as u64;
+                            self.end_chunk_if_full(chunks);
+                        }
+                    }
+                    special => self.skip_string_after(special)?,
+                },
                 other => return Err(FileError::Unknown(other as u8)),
             }
         }

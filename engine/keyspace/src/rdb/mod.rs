@@ -21,6 +21,7 @@ mod listpack;
 mod lzf;
 mod module;
 mod output;
+mod paged_decoder;
 mod parser;
 mod payload;
 mod piece;

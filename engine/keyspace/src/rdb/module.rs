@@ -33,7 +33,7 @@ impl TypeId {
         std::array::from_fn(|at| LETTERS[(self.0 >> VERSION_BITS >> (6 * (8 - at)) & 0x3F) as usize])
     }
 
-    fn version(self) -> u16 {
+    pub fn version(self) -> u16 {
         (self.0 % (1 << VERSION_BITS)) as u16
     }
 
@@ -71,9 +71,8 @@ pub(super) fn write(of: &dyn ModuleType, value: ModuleValue<'_>, out: &mut Outpu
     out.length(tag::END);
 }
 
-/// The inverse of `write`.
-pub(super) fn read(reader: &mut Reader<'_>, stepper: &Stepper<'_>) -> Option<Built> {
-    let id = TypeId(reader.length()?);
+/// Reads what `write` has written after the ID.
+pub(super) fn read(id: TypeId, reader: &mut Reader<'_>, stepper: &Stepper<'_>) -> Option<Built> {
     let built = id.readable()?.load(id.version(), reader, stepper)?;
     (reader.length()? == tag::END).then_some(built)
 }

@@ -276,15 +276,17 @@ impl<R: Read> FileParser<R> {
         // Redis 7.4 release candidates used the same type code as Valkey for hashes with field TTLs.
         let kind = if mark == kind::HASH_2 && !self.is_valkey { kind::HASH_METADATA_EARLY } else { mark };
         self.input.keep(&[kind]);
-        if kind == kind::MODULE
-            && let id = TypeId(self.input.length()?)
-            && id.readable().is_none()
-        {
-            self.input.take_kept();
-            self.input.module_value()?;
-            return Ok(FileEntry::Module { key: Some(self.key.clone()), name: id.name() });
+        let mut may_be_chunked = true;
+        if kind == kind::MODULE {
+            let id = TypeId(self.input.length()?);
+            let Some(of) = id.readable() else {
+                self.input.take_kept();
+                self.input.module_value()?;
+                return Ok(FileEntry::Module { key: Some(self.key.clone()), name: id.name() });
+            };
+            may_be_chunked = of.has_body_in_strings();
         }
-        let mut with_key = chunk.map(|chunk| |bytes| chunk(&self.key, bytes));
+        let mut with_key = chunk.filter(|_| may_be_chunked).map(|chunk| |bytes| chunk(&self.key, bytes));
         let mut chunks: Chunks<'_, '_> = with_key.as_mut().map(|chunk| chunk as _);
         self.input.content(kind, &mut chunks)?;
         Ok(FileEntry::Item { key: self.key.clone(), expires_at_ms, notes, value: self.input.take_kept() })

@@ -76,6 +76,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The length of a string that has no special encoding. Otherwise nothing is read.
+    pub fn plain_length(&mut self) -> Option<u64> {
+        self.rest.first().filter(|first| *first >> 6 != 3)?;
+        self.length()
+    }
+
     #[inline]
     pub fn string(&mut self) -> Option<Cow<'a, [u8]>> {
         let number = match self.length_or_special()? {

@@ -46,6 +46,12 @@ pub trait ModuleType: Sync {
     /// Decodes a value from untrusted fields, or returns `None`. It may allocate only a bounded multiple of the input.
     fn load(&self, version: u16, fields: &mut dyn FieldReader<'_>, stepper: &Stepper<'_>) -> Option<Built>;
 
+    /// True for a paged type whose strings, in their order, are its body. They go into the pages as they arrive, so a
+    /// load needs no second copy. `load` gets them from `FieldReader::body_part` and `FieldReader::take_body`.
+    fn has_body_in_strings(&self) -> bool {
+        false
+    }
+
     /// Sends the commands that create a large value under a missing key, on a replica or the target of a migration.
     fn rebuild(&self, key: &[u8], value: ModuleValue<'_>, send: SendCommand<'_>);
 }
@@ -69,6 +75,14 @@ pub trait FieldReader<'a> {
     fn unsigned(&mut self) -> Option<u64>;
     fn double(&mut self) -> Option<f64>;
     fn string(&mut self) -> Option<Cow<'a, [u8]>>;
+    /// The length of a string that is part of the body; see `ModuleType::has_body_in_strings`.
+    fn body_part(&mut self) -> Option<usize> {
+        None
+    }
+    /// All parts of the body, with an empty head.
+    fn take_body(&mut self) -> Option<Pages> {
+        None
+    }
 }
 
 static TYPES: OnceLock<Vec<&'static dyn ModuleType>> = OnceLock::new();
