@@ -97,8 +97,7 @@ pub const MADD: Spec = Spec {
 
 pub fn add(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let mut results = add_all(dataset, &call.key(), Some(&DEFAULTS), call.args_from(2))?;
-    // Redis also propagates a BF.ADD that has found its filter full, and an error would stop a replica.
-    match call.is(&ADD) && !dataset.is_replaying() {
+    match call.is(&ADD) {
         true => reply.boolean(results.swap_remove(0)?),
         false => reply_all(&results, reply),
     }
@@ -208,7 +207,9 @@ fn add_all(
             results.borrow_mut().push(Ok(false));
             continue;
         } else if !summary.is_scaling() {
-            results.borrow_mut().push(Err(CommandError::text("ERR non scaling filter is full")));
+            // Redis also propagates a command that has found its filter full, and an error would stop a replica.
+            let is_full = CommandError::text("ERR non scaling filter is full");
+            results.borrow_mut().push(if dataset.is_replaying() { Ok(false) } else { Err(is_full) });
             break;
         } else {
             let layer = last.next(summary).ok_or(CommandError::text("ERR problem inserting into filter"));

@@ -1,6 +1,6 @@
 //! The value type of filters: RedisBloom's RDB fields, and the commands that rebuild a large filter.
 
-use keyspace::{Built, FieldReader, FieldWriter, Identity, ModuleType, ModuleValue, Pages, SendCommand, Stepper};
+use keyspace::{Built, FieldReader, FieldWriter, Identity, ModuleType, ModuleValue, SendCommand, Stepper};
 
 use crate::filter::{self, Layer, Summary};
 
@@ -34,20 +34,22 @@ impl ModuleType for Bloom {
         }
     }
 
-    fn load(&self, version: u16, fields: &mut dyn FieldReader<'_>, stepper: &Stepper<'_>) -> Option<Built> {
+    fn has_body_in_strings(&self) -> bool {
+        true
+    }
+
+    fn load(&self, version: u16, fields: &mut dyn FieldReader<'_>, _: &Stepper<'_>) -> Option<Built> {
         let (items, layers) = (fields.unsigned()?, u32::try_from(fields.unsigned()?).ok()? as usize);
         let options = if version >= VERSION_OF_OPTIONS { fields.unsigned()?.try_into().ok()? } else { 0 };
         let expansion = if version >= VERSION_OF_EXPANSION { fields.unsigned()?.try_into().ok()? } else { 2 };
-        let mut filter = Pages::new(&IDENTITY, Summary { items, layers, options, expansion }.to_head());
+        let mut filter = fields.take_body()?;
+        filter.head = Summary { items, layers, options, expansion }.to_head();
         for _ in 0..layers.min(filter::HALVINGS_MAX) {
             let (capacity, error_rate) = (fields.unsigned()?, fields.double()?);
             let (hashes, bits_per_item) = (fields.unsigned()?.try_into().ok()?, fields.double()?);
             let (bits, exponent) = (fields.unsigned()?, fields.unsigned()?.try_into().ok()?);
-            let (content, items) = (fields.string()?, fields.unsigned()?);
-            let (start, bytes) = (filter.body_bytes(), content.len());
+            let (bytes, items) = (fields.body_part()?, fields.unsigned()?);
             Layer { bytes, bits, items, error_rate, bits_per_item, hashes, capacity, exponent }.write(&mut filter.head);
-            filter.grow(bytes);
-            filter.write(start, &content, stepper);
         }
         filter::body_bytes(&filter.head).map(|_| Built::Object(Box::new(filter)))
     }

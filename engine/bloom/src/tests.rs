@@ -29,6 +29,15 @@ fn a_nonscaling_filter_refuses_items_when_it_is_full() {
 }
 
 #[test]
+fn a_replica_accepts_an_item_that_did_not_fit_on_its_primary() {
+    let mut rig = Rig::on_cores(1).alone();
+    let client = rig.node().index();
+    rig.cache().start_as_replica();
+    rig.cache().attach_primary(client);
+    rig.check(&[("BF.INSERT f CAPACITY 1 NONSCALING ITEMS a b", "[:1 :0]"), ("BF.ADD f c", ":0"), ("BF.CARD f", ":1")]);
+}
+
+#[test]
 fn bad_requests_create_nothing() {
     check(&[
         ("BF.RESERVE f 1 10", "-ERR error rate must be in the range (0.000000, 1.000000)"),
@@ -75,13 +84,37 @@ fn a_filter_is_copied_in_chunks() {
 /// The payload is from Redis 8.8, after the same BF.INSERT.
 #[test]
 fn a_filter_has_the_bits_and_the_encoding_of_redis() {
-    let hex = "07813016e5a289bef80402030202020502020202047b14ae47e17a743f020804e9862fb2350e2640024040020005080244208c105209\
-               2102020204047b14ae47e17a643f0209044af7d49edef02840024040020005083800000700c001000201000e003971cdf59baf670d";
+    let hex = "07813016e5a289bef80402030202020502020202047b14ae47e17a743f020804e9862fb2350e26400240400200050802\
+               44208c1052092102020204047b14ae47e17a643f0209044af7d49edef02840024040020005083800000700c001000201\
+               000e003971cdf59baf670d";
     let payload = Vec::from_iter((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()));
     let mut rig = Rig::new();
     assert_eq!(rig.run_args(&[b"RESTORE", b"k", b"0", &payload]), "+OK");
     rig.check(&[("BF.MEXISTS k a b c d", "[:1 :1 :1 :0]"), ("BF.INSERT own CAPACITY 2 ITEMS a b c", "[:1 :1 :1]")]);
     assert_eq!(rdb::strip_footer(&rig.bulk("DUMP own")), rdb::strip_footer(&payload));
+}
+
+#[test]
+fn a_large_filter_is_loaded_in_chunks() {
+    let mut rig = Rig::new().alone().in_memory();
+    let items = (0..300).map(|it| it.to_string()).collect::<Vec<_>>().join(" ");
+    rig.check(&[(&format!("BF.INSERT f CAPACITY 100 EXPANSION 20000 ITEMS {items}"), "...")]);
+    let payload = rig.bulk("DUMP f");
+    let (kind, content) = rdb::strip_footer(&payload).unwrap().split_at(1);
+    let file = [b"REDIS0009", kind, b"\x01f", content, b"\xff\0\0\0\0\0\0\0\0"].concat();
+    let mut chunks = Vec::new();
+    let entry = rdb::FileParser::new(&file[..]).unwrap().next_in_chunks(&mut |_, chunk| chunks.push(chunk)).unwrap();
+    let Some(rdb::FileEntry::Item { value, .. }) = entry else { panic!("{entry:?}") };
+    chunks.push(value);
+    assert!(chunks.len() > 30 && chunks.iter().all(|chunk| chunk.len() <= 64 << 10), "{}", chunks.len());
+    let options = rdb::DecodeOptions { now_ms: 0, seed: 0, limits: &|_| keyspace::PackingLimits::NONE };
+    let mut decoder = rdb::Decoder::begin(&chunks[0], options);
+    chunks[1..].iter().for_each(|chunk| decoder.feed(chunk));
+    let Some(keyspace::Built::Object(object)) = decoder.finish() else { panic!("the filter is not loaded") };
+    let (loaded, own) = (keyspace::Pages::of_object(&*object).unwrap(), &rig.cache().shards);
+    let item = own.peek(&own.key_of(own.keyspace(0), b"f")).unwrap();
+    let whole = |it: &keyspace::Pages| (it.head.clone(), it.parts(0..it.body_bytes()).collect::<Vec<_>>().concat());
+    assert!(whole(loaded) == whole(keyspace::ModuleValue::of_item(&item).pages()));
 }
 
 proptest! {
