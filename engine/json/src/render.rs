@@ -4,7 +4,7 @@ use interface::CommandError;
 use interface::steps::Output;
 
 use crate::meter::{Meter, Result, SCANNED_AT_ONCE};
-use crate::text::{Kind, Value, string};
+use crate::text::{Kind, Place, Value, string};
 
 /// The longest text in a reply.
 const REPLY_BYTES_MAX: usize = 2 << 30;
@@ -17,6 +17,14 @@ type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<()>;
 pub fn check(out: &mut Output<'_, '_>) -> Result<()> {
     out.stepper.spend(1);
     out.check(CommandError::TOO_MANY_ELEMENTS)
+}
+
+/// Fails if it costs too much to write these values. Call it before the reply begins.
+pub fn check_cost(root: Value<'_>, places: &[Place]) -> Result<()> {
+    places.iter().try_for_each(|place| {
+        root.at(*place).bytes();
+        root.meter.check()
+    })
 }
 
 /// Writes a bulk string of known length.

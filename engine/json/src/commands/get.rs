@@ -109,10 +109,14 @@ fn get_paths(request: &Request<'_>, out: &mut Output<'_, '_>) -> Result<()> {
         }
     }
     paths.extend(paths.is_empty().then_some(&b"."[..]));
-    let Some(root) = request.root()? else { return Ok(out.null()) };
+    let Some(root) = request.root()? else {
+        out.null();
+        return Ok(());
+    };
     match paths[..] {
         _ if form != Form::Text && request.context.is_resp3 => {
             let found = Found::of(root, &paths, false)?;
+            render::check_cost(root, &found.places)?;
             out.array(paths.len());
             found.ranges.iter().try_for_each(|range| {
                 out.array(range.as_ref().map_or(0, Range::len));
@@ -223,6 +227,7 @@ pub fn mget(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Re
                 Some((root, path)) => places.extend(path.first(root)?.map(|it| it.place)),
                 None => meter.scan(0),
             }
+            root.map_or(Ok(()), |root| render::check_cost(root, &places[start..]))?;
             selected.push(
                 both.filter(|(_, path)| path.is_modern || places.len() > start).map(|it| (it, start..places.len())),
             );
@@ -251,12 +256,16 @@ pub const RESP: Spec = Spec {
 pub fn resp(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<()> {
     let work = |bytes: usize, args: &[Arg<'_>]| request::work(bytes, args).saturating_mul(4);
     let run: request::Read = |request, out| {
-        let Some(root) = request.root()? else { return Ok(out.null()) };
+        let Some(root) = request.root()? else {
+            out.null();
+            return Ok(());
+        };
         let (path, style) = (request.path(0)?, Style::default());
         if !path.is_modern {
             return Form::Tagged.write(out, path.first(root)?.ok_or(NO_PATH)?, style);
         }
         let places = path.select(root)?;
+        render::check_cost(root, &places)?;
         out.array(places.len());
         places.into_iter().try_for_each(|place| Form::Tagged.write(out, root.at(place), style))
     };

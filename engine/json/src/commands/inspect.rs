@@ -132,6 +132,7 @@ pub fn objkeys(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) ->
         if request.is_modern() {
             let root = request.existing_root()?;
             let places = request.path(0)?.select(root)?;
+            render::check_cost(root, &places)?;
             out.array(places.len());
             return places.into_iter().try_for_each(|place| write_names(out, Some(root.at(place))));
         }
@@ -156,7 +157,10 @@ pub fn kind(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Re
         if request.context.is_resp3 {
             out.array(1);
         }
-        let Some((root, places)) = root.zip(places) else { return Ok(out.null()) };
+        let Some((root, places)) = root.zip(places) else {
+            out.null();
+            return Ok(());
+        };
         if request.is_modern() {
             out.array(places.len());
         }

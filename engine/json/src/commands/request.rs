@@ -143,6 +143,8 @@ pub fn cost(work: usize) -> Cost {
 
 /// Writes a reply. It has to fail before it writes.
 pub type Read = fn(&Request<'_>, &mut Output<'_, '_>) -> Result<()>;
+/// The work for a document of so many bytes, and these arguments.
+type Estimate = fn(usize, &[Arg<'_>]) -> usize;
 
 /// Runs a command that reads the document at its key.
 pub fn read(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>, run: Read) -> Result<()> {
@@ -154,7 +156,7 @@ pub fn read_with(
     dataset: &mut Dataset,
     call: &Call<'_>,
     reply: &mut Reply<'_>,
-    (work, run): (fn(usize, &[Arg<'_>]) -> usize, Read),
+    (work, run): (Estimate, Read),
 ) -> Result<()> {
     let (context, key_at) = (Context::new(dataset, call, reply), call.command.spec().keys.first as usize);
     let (found, args) = (dataset.module_value(&call.key_at(key_at), &IDENTITY), call.args_from(key_at + 1));

@@ -89,10 +89,12 @@ pub fn set(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Res
     })??;
     if options.must_exist.is_some_and(|must_exist| must_exist != (old_bytes > 0)) {
         dataset.touch(&key);
-        return Ok(reply.null());
+        reply.null();
+        return Ok(());
     }
     dataset.replace_flat((&key, &IDENTITY), (old_bytes, value), &|send| write::propagate(call, 0, send))?;
-    Ok(reply.ok())
+    reply.ok();
+    Ok(())
 }
 
 #[inline]
@@ -183,7 +185,8 @@ pub fn mset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Re
             };
             dataset.replace_flat((&keys[numbers[0]], &IDENTITY), (old_bytes[numbers[0]], value), propagate)?;
         }
-        Ok(reply.ok())
+        reply.ok();
+        Ok(())
     })
 }
 

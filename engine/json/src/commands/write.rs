@@ -109,8 +109,11 @@ pub struct Edit<'a> {
     /// What `Patch::insert_argument` inserts.
     pub argument: &'a [u8],
     /// Of several values, a legacy path answers for the one that this returns.
-    pub answered: fn(Value<'_>, &[Place], fn(Value<'_>) -> bool) -> Option<usize>,
+    pub answered: Choice,
 }
+
+type Choice = fn(Value<'_>, &[Place], fn(Value<'_>) -> bool) -> Option<usize>;
+type Operation<'o> = &'o mut dyn FnMut(Value<'_>, &mut Patch<'_>, &mut Vec<u8>) -> Result<Answer>;
 
 /// For `Edit::answered`: the last value that the path selects.
 pub fn last_selected(root: Value<'_>, places: &[Place], applies: fn(Value<'_>) -> bool) -> Option<usize> {
@@ -126,7 +129,7 @@ impl Edit<'_> {
         &self,
         (request, root): (&Request<'_>, Value<'_>),
         path: &Path,
-        operation: &mut dyn FnMut(Value<'_>, &mut Patch<'_>, &mut Vec<u8>) -> Result<Answer>,
+        operation: Operation<'_>,
     ) -> Result<Outcome> {
         let (places, meter) = (path.select(root)?, request.meter);
         let mut answers = Vec::from_iter(places.iter().inspect(|_| meter.scan(0)).map(|_| Answer::Null));

@@ -15,6 +15,8 @@ const MATCHES_MAX: usize = 1_000_000;
 /// A search cannot pause, so the length of the pattern times that of the string is limited.
 const REGEX_COST_MAX: usize = 1 << 20;
 const REGEX_WEIGHT_MIN: usize = 32;
+/// No more states fit into `COMPILED_REGEX_BYTES_MAX`.
+const REGEX_WEIGHT_MAX: usize = 1024;
 const REGEX_BYTES_MAX: usize = 1024;
 const COMPILED_REGEX_BYTES_MAX: usize = 32 * 1024;
 
@@ -168,8 +170,7 @@ impl<'a> Selection<'a> {
         let (meter, pattern, text) = (text.meter, pattern.bytes(), text.bytes());
         let content = |quoted| String::from_utf8(string::unquote(quoted, meter).collect::<Vec<_>>().concat());
         meter.require(pattern.len() <= REGEX_BYTES_MAX + 2, "ERR the regular expression is longer than 1024 bytes")?;
-        // A counted repetition is compiled to many copies.
-        let weight = (pattern.len() * if pattern.contains(&b'{') { 8 } else { 1 }).max(REGEX_WEIGHT_MIN);
+        let weight = weight(pattern);
         meter.require(weight * text.len() <= REGEX_COST_MAX, "ERR a string is too long for the regular expression")?;
         let mut last = self.regex.borrow_mut();
         if last.as_ref().is_none_or(|(known, _)| known != pattern) {
@@ -184,6 +185,17 @@ impl<'a> Selection<'a> {
 }
 
 /// As in Redis, an invalid pattern matches nothing. One that is valid there, and not here, is refused.
+/// About how many states a pattern is compiled to. A counted repetition makes copies, and can be inside another.
+fn weight(pattern: &[u8]) -> usize {
+    let count = |text: &[u8]| {
+        let inside = text.split(|it| *it == b'}').next()?;
+        inside.split(|it| *it == b',').filter_map(|it| str::from_utf8(it).ok()?.trim().parse().ok()).max()
+    };
+    let counts = pattern.split(|it| *it == b'{').skip(1).filter_map(count);
+    let states = counts.fold(pattern.len(), |states, count: usize| states.saturating_mul(count.max(1)));
+    states.clamp(REGEX_WEIGHT_MIN, REGEX_WEIGHT_MAX)
+}
+
 fn compile(pattern: &str) -> Result<Option<Regex>> {
     match RegexBuilder::new(pattern).size_limit(COMPILED_REGEX_BYTES_MAX).build().map_err(|error| error.to_string()) {
         Err(why) if ["not supported", "exceeded", "too much"].iter().any(|it| why.contains(it)) => {

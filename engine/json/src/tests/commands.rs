@@ -2,7 +2,10 @@
 
 use rig::{Rig, check};
 
-const STORE: &str = r#"JSON.SET s $ {"book":[{"title":"A","price":8.95,"tags":["x"]},{"title":"B\"","price":12},{"title":"c","price":22,"isbn":null}],"limit":12,"a.b":{"price":1}}"#;
+const STORE: &str = concat!(
+    r#"JSON.SET s $ {"book":[{"title":"A","price":8.95,"tags":["x"]},{"title":"B\"","price":12},"#,
+    r#"{"title":"c","price":22,"isbn":null}],"limit":12,"a.b":{"price":1}}"#,
+);
 
 #[test]
 fn paths_select_names_slices_descendants_and_filters() {
@@ -120,8 +123,8 @@ fn changes_are_published_as_module_events() {
 
 #[test]
 fn a_payload_of_redis_8_8_is_restored_and_dumped_as_text() {
-    let hex = "078145e25238df912c040539a56161d84d46010002002c016162d85444003800bd6163a262c3a9f6616426616583fb3fb999999999\
-               999a6178f561661bffffffffffffffff000e000a03833ec9dc7d70";
+    let hex = "078145e25238df912c040539a56161d84d46010002002c016162d85444003800bd6163a262c3a9f6616426616583fb3f\
+               b999999999999a6178f561661bffffffffffffffff000e000a03833ec9dc7d70";
     let payload = Vec::from_iter((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()));
     let mut rig = Rig::new();
     assert_eq!(rig.run_args(&[b"RESTORE", b"k", b"0", &payload]), "+OK");

@@ -26,6 +26,8 @@ fn an_expensive_path_is_refused() {
     rig.run(&format!("JSON.SET deep $ {}1{}", "[".repeat(127), "]".repeat(127)));
     rig.run(&format!("JSON.SET wide $ [{}0]", "0,".repeat(1_000_000)));
     rig.run(&format!("JSON.SET text $ [\"{}\"]", "x".repeat(40_000)));
+    rig.run(&format!("JSON.SET short $ [\"{}\"]", "a".repeat(2000)));
+    let repeated = format!("$[{}0]", "0,".repeat(20_000));
     let too_costly = "-ERR the path scans the document more than 64 times; narrow it";
     rig.check(&[
         ("JSON.GET deep $..*..*..*..*..*.none", too_costly),
@@ -33,6 +35,10 @@ fn an_expensive_path_is_refused() {
         ("JSON.GET wide $[:9999][?(@)]", "'[]'"),
         ("JSON.GET wide $[?(@>$[:9999])]", too_costly),
         ("JSON.TOGGLE wide $[*]", "-ERR the path selects more than 1000000 values; narrow it"),
+        (&format!("JSON.MGET text {repeated}"), too_costly),
+        (&format!("JSON.RESP text {repeated}"), too_costly),
+        (&format!("JSON.OBJKEYS text {repeated}"), too_costly),
+        (r#"JSON.GET short $[?(@=~"a{900}b")]"#, "-ERR a string is too long for the regular expression"),
         (r#"JSON.GET text $[?(@=~"x")]"#, "-ERR a string is too long for the regular expression"),
         (&format!("JSON.GET deep ${}", ".a".repeat(40_000)), "-ERR the path is longer than 65536 bytes"),
     ]);
