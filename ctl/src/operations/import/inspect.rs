@@ -241,12 +241,12 @@ impl Inspection {
         let maxmemory = Some(info_number(&self.limits, "maxmemory")).filter(|it| *it > 0).unwrap_or(u64::MAX);
         for ((key, kind), size) in keys.iter().zip(&kinds).zip(&sizes) {
             let (kind, size) = (kind.as_str().unwrap_or("none"), size.as_integer().unwrap_or(0).unsigned_abs());
-            let mut length = || source.call(&[b"STRLEN", *key]).map(|it| it.as_integer().unwrap_or(0).unsigned_abs());
             let problem = match kind {
                 _ if !self.has_type(kind) => format!("the type {}, which Pinion lacks", printable(kind.as_bytes())),
                 _ if key.len() > KEY_BYTES_MAX => format!("a name above the limit of {}", bytes(KEY_BYTES_MAX as u64)),
-                "string" if size > maxmemory / 8 && length()? > maxmemory / 8 => {
-                    format!("a string above {}, an eighth of Pinion's maxmemory", bytes(maxmemory / 8))
+                _ if size > maxmemory / 8 && whole_bytes(source, key, kind, size)? > maxmemory / 8 => {
+                    let kind = if kind == "string" { kind } else { "module value" };
+                    format!("a {kind} above {}, an eighth of Pinion's maxmemory", bytes(maxmemory / 8))
                 }
                 _ if size > maxmemory => format!("a value above Pinion's maxmemory of {}", bytes(maxmemory)),
                 _ => continue,
@@ -304,6 +304,17 @@ impl Inspection {
             None => Exit::Healthy,
         }
     }
+}
+
+/// The length of a value that can be sent only in one piece, or 0. It takes `size` at the source.
+fn whole_bytes(source: &mut Peer, key: &[u8], kind: &str, size: u64) -> Result<u64, Failure> {
+    Ok(match kind {
+        "string" => source.call(&[b"STRLEN", key])?.as_integer().unwrap_or(0).unsigned_abs(),
+        // Redis's tree is much larger than the text.
+        "ReJSON-RL" => source.call(&[b"JSON.GET", key])?.as_bytes().map_or(0, |text| text.len() as u64),
+        _ if TYPES.contains(&kind) => 0,
+        _ => size,
+    })
 }
 
 fn settings_of(server: &mut Peer) -> Result<BTreeMap<String, String>, Failure> {
