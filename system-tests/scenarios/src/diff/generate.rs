@@ -149,7 +149,9 @@ mod tests {
         let (data, _) = reference.split_once("## Transactions").unwrap();
         let rows = data.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
         let is_exempt = |name: &str| {
-            NOT_IN_VALKEY.split(' ').chain(NOT_ABOUT_DATA.split(' ')).any(|word| name.rsplit(' ').next() == Some(word))
+            let mut words = NOT_IN_VALKEY.split(' ').chain(NOT_ABOUT_DATA.split(' '));
+            // Valkey has the commands with a dot only with its modules.
+            name.contains('.') || words.any(|word| name.rsplit(' ').next() == Some(word))
         };
         let missing: Vec<&str> =
             rows.filter(|name| *name != "Command" && !names.contains(*name) && !is_exempt(name)).collect();

@@ -94,7 +94,7 @@ fn read_string(node: &mut Node, name: &str, content: &Reply, scope: Scope, value
 }
 
 fn read_filter(node: &mut Node, name: &str, value: &mut Value) -> Outcome {
-    let items = Vec::from_iter((0..BLOOM_ITEMS).map(|it| it.to_string()));
+    let items = BLOOM_ITEMS.map(|it| it.to_string());
     let reply = node.call(&Vec::from_iter(["BF.MEXISTS", name].into_iter().chain(items.iter().map(String::as_str))))?;
     items
         .iter()

@@ -23,8 +23,10 @@ pub const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"]
 /// The types that only seeds without Redis and Valkey write.
 pub const JSON: &str = "ReJSON-RL";
 pub const BLOOM: &str = "MBbloom--";
-/// A filter cannot list its items, so they are the numbers below this.
-pub const BLOOM_ITEMS: usize = 40;
+/// A filter cannot list its items, so it gets only these. Their second hash is odd. With an even one, an item can have
+/// few distinct bits in a small filter, and be a false positive.
+pub const BLOOM_ITEMS: [u8; 24] =
+    [2, 3, 4, 5, 8, 9, 12, 13, 16, 18, 20, 22, 23, 24, 25, 26, 27, 28, 30, 33, 36, 39, 40, 41];
 /// A large value and its copy, in database 0.
 pub const LARGE_KEYS: [&str; 2] = ["large", "large-copy"];
 /// The small keys are named `TYPE:NUMBER`, with numbers below this.
@@ -180,7 +182,7 @@ impl Writer {
     /// Adds an item to a filter. A new filter either grows soon, or is too large to be propagated in one command.
     fn bloom_item(&mut self, key: &Key) -> Write {
         let capacity = if self.rng.random_ratio(1, 8) { "50000" } else { "2" };
-        let item = self.rng.random_range(0..BLOOM_ITEMS).to_string();
+        let item = pick(&mut self.rng, &BLOOM_ITEMS).to_string();
         let edits =
             [(Part::Type, BLOOM), (element(&item), "")].map(|(part, text)| Edit::Set(key.clone(), part, text.into()));
         let words = ["BF.INSERT", &key.name, "CAPACITY", capacity, "ERROR", "1e-12", "ITEMS", &item];
