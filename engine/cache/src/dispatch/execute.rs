@@ -85,8 +85,15 @@ impl Cache {
         owners::begin_remote(self, client, command);
         // With these constants, the compiler drops the other cases from the code that forwards it.
         let lookup = Lookup::Command(command);
-        let prepared =
-            Prepared { lookup, has_key: true, is_barrier: false, is_part: false, copy_reads: None, ..*prepared };
+        let prepared = Prepared {
+            lookup,
+            has_key: true,
+            is_barrier: false,
+            is_part: false,
+            needs_only_shards: !shape.needs_owner,
+            copy_reads: None,
+            ..*prepared
+        };
         Some((self.shards.owner(prepared.place.slot), prepared.for_owner()))
     }
 

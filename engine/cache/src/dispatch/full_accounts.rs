@@ -151,6 +151,9 @@ fn removable_keys<'a>(cache: &Cache, lookup: Lookup, request: Request<'a>) -> im
 /// False if the value of a key is here, and only the store refers to it.
 fn may_be_referenced(cache: &Cache, client: ClientIndex, name: &[u8]) -> bool {
     let key = cache.shards.key_of(cache.shards.keyspace(cache.clients.get(client).database()), name);
-    let is_shared = |item| matches!(Source::of_large(&item), Some(Source::Large(bytes) | Source::Flat(bytes)) if !bytes.is_unique());
+    let is_shared = |item| match Source::of_large(&item) {
+        Some(Source::Large(bytes) | Source::Flat(bytes)) => !bytes.is_unique(),
+        _ => false,
+    };
     !cache.shards.holds_slot(key.place.slot) || cache.shards.peek_stored(&key).is_some_and(is_shared)
 }

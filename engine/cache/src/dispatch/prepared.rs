@@ -30,6 +30,8 @@ pub struct Prepared {
     /// The request handles one key of a multi-key command that was split by key. The statistics count only the whole
     /// command.
     pub(crate) is_part: bool,
+    /// The command is already known not to have `flag::NEEDS_OWNER`, which saves a look at the command table.
+    pub(crate) needs_only_shards: bool,
     /// Set if the request asks the key's owner for a copy: the reads from the last copy that were not reported yet.
     pub(crate) copy_reads: Option<u8>,
     pub(crate) keyspace: Keyspace,
@@ -57,6 +59,7 @@ impl Prepared {
             is_home,
             has_object: false,
             is_part: false,
+            needs_only_shards: false,
             copy_reads: None,
             keyspace,
             place,
@@ -261,6 +264,7 @@ impl Cache {
             is_home: false,
             has_object: false,
             is_part: false,
+            needs_only_shards: false,
             copy_reads: None,
             keyspace: Keyspace(0),
             place: KeyPlace { slot: 0, hash: 0 },

@@ -18,7 +18,8 @@ impl Prepared {
     /// True if a stand-in may run it. An EXEC also depends on its `Attachment`.
     #[inline]
     pub fn allows_stand_in(&self, caller: &Caller) -> bool {
-        !caller.is_primary && !matches!(self.lookup, Lookup::Command(command) if command.shape().needs_owner)
+        let needs_owner = || matches!(self.lookup, Lookup::Command(command) if command.shape().needs_owner);
+        !caller.is_primary && (self.needs_only_shards || !needs_owner())
     }
 }
 

@@ -769,6 +769,7 @@ impl Clients {
     }
 
     /// Number of connected clients.
+    #[allow(clippy::len_without_is_empty, reason = "nothing asks")]
     pub fn len(&self) -> usize {
         self.sessions.len() - 1 - self.hidden.len()
     }

@@ -135,6 +135,7 @@ impl CommandLog {
     }
 
     /// The number of entries.
+    #[allow(clippy::len_without_is_empty, reason = "nothing asks")]
     pub fn len(&self) -> usize {
         self.entries.len()
     }

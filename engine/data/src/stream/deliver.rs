@@ -120,6 +120,7 @@ impl Read {
 
 impl Selection {
     /// The entries in the reply.
+    #[allow(clippy::len_without_is_empty, reason = "nothing asks")]
     pub fn len(&self) -> usize {
         self.pending.len() + self.new.count
     }

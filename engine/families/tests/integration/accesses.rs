@@ -64,7 +64,7 @@ fn check(policy: &str, is_right: impl Fn(&str, bool, bool) -> bool) {
             rig.reconnect();
             rig.run("FLUSHALL");
             KEYS.iter().for_each(|key| _ = rig.run_args(&[b"RESTORE", key.as_bytes(), b"0", &payload]));
-            let before = state(&mut rig, "a").unwrap();
+            let before = state(&mut rig, "a").expect("the key exists");
             if rig.run(&words.join(" ")).starts_with('-') {
                 continue;
             }

@@ -56,8 +56,8 @@ fn debugging() -> Rig {
 fn replicate(primary: &mut Rig, replica: &mut Rig) {
     let stream = primary.cache().shards.take_journal(Vec::new).unwrap_or_default().bytes;
     let mut rest = &stream[..];
-    while let Some((command, length)) = parse_reply(rest).unwrap() {
-        let reply = run(replica, &Vec::from_iter(command.items().iter().map(|arg| arg.as_bytes().unwrap())));
+    while let Some((command, length)) = parse_reply(rest).expect("valid RESP") {
+        let reply = run(replica, &Vec::from_iter(command.items().iter().map(|arg| arg.as_bytes().expect("a string"))));
         assert!(!reply.starts_with('-'), "{reply}");
         rest = &rest[length..];
     }

@@ -39,7 +39,8 @@ Commands marked \"Internal\" are sent by other servers, not by applications.
 
 /// All sections. Those of the modules follow the core types.
 fn sections() -> Vec<(&'static str, &'static str)> {
-    let (types, others) = SECTIONS.split_at(SECTIONS.iter().position(|(group, _)| *group == "generic").unwrap());
+    let (types, others) =
+        SECTIONS.split_at(SECTIONS.iter().position(|(group, _)| *group == "generic").expect("a section"));
     let modules = Vec::from_iter(interface::modules().iter().map(|module| (module.name, module.title)));
     [types, &modules, others].concat()
 }

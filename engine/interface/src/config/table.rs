@@ -26,7 +26,7 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// How keys are chosen for eviction when maxmemory is reached.
         maxmemory_policy: Policy = "allkeys-s3fifo" in Choice::<Policy>::new(), AnyTime;
 
-        /// Compresses strings and JSON of 64 bytes to 16 KiB in memory and on the SSD, with a dictionary per key prefix.
+        /// Compresses strings and JSON of 64 B to 16 KiB in memory and on the SSD, with a dictionary per key prefix.
         compression: bool = "no" in YesNo, AnyTime;
 
         /// Keys with these prefixes are not compressed. The sizes of compressed values can reveal parts of others.

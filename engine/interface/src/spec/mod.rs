@@ -19,6 +19,9 @@ use protocol::{Arg, Request};
 pub use shape::Shape;
 pub use table::{COMMANDS_MAX, Command, register};
 
+/// Finds the index of an argument.
+pub type FindArgument = fn(&[Arg<'_>]) -> Option<usize>;
+
 /// The metadata of a command, or of a subcommand named `container|sub`.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
@@ -48,7 +51,7 @@ pub struct Spec {
     /// then borrows their shards instead of being forwarded.
     pub may_be_long: Option<fn(Request<'_>, usize) -> bool>,
     /// The index of the argument that names a further key to write, as after STORE.
-    pub store_target: Option<fn(&[Arg<'_>]) -> Option<usize>>,
+    pub store_target: Option<FindArgument>,
     /// Whether the argument with this index must be hidden from logs and from other clients.
     pub is_secret: fn(Request<'_>, usize) -> bool,
     /// The event names of its keyspace notifications.

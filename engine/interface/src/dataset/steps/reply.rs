@@ -205,7 +205,7 @@ impl LongWork {
         let reads = reply.deferred_since(start).filter_map(|deferred| deferred.content.downcast_ref::<LongRead>());
         let garbage = &self.attempts.garbage;
         let origin = || Origin { description: Box::new(describe()), began_us, garbage: Arc::clone(garbage) };
-        reads.map(|read| read.origin.get_or_init(origin)).count() > 0
+        reads.inspect(|read| _ = read.origin.get_or_init(origin)).count() > 0
     }
 }
 
