@@ -28,6 +28,7 @@ fn each_number(
 ) -> Result<()> {
     let mut numbers = Vec::new();
     for place in request.path(0)?.select(root)? {
+        request.meter.scan(0);
         request.meter.push(&mut numbers, number(root.at(place))?);
         request.meter.check()?;
     }
