@@ -61,10 +61,11 @@ pub use interface::{Dataset, name_of_setting, with_cache_settings};
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
     CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Edit, EditOp,
-    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, INDEX_BYTES_PER_ITEM, LargeKey,
-    Lifetime, LoadedKeys, MoveError, Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing,
-    SLOT_COUNT, Score, SerialPosition, ShardStats, Shards, SlotMap, SpillCursor, SsdPart, Stream, StreamEdit, StreamId,
-    TierReport, Type, WRAPPED_PREFIX, compression, initial_owner, rdb, sample, slot, successors,
+    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, INDEX_BYTES_PER_ITEM, Index,
+    IndexReport, LargeKey, Lifetime, LoadedKeys, MoveError, Progress, QueuedInvalidation, ReadOutcome, RecordEnd,
+    Recorder, Routing, SLOT_COUNT, Score, SerialPosition, ShardStats, Shards, SlotMap, SpillCursor, SsdPart, Stream,
+    StreamEdit, StreamId, TierReport, Type, WRAPPED_PREFIX, compression, initial_owner, load_index, rdb, sample, slot,
+    successors,
 };
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{

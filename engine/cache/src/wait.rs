@@ -56,6 +56,8 @@ reasons! {
     Core "core";
     /// The SSD tier.
     Ssd "ssd";
+    /// The scans of a search, or the build of its index.
+    Index "index";
     /// An origin, or the client that has a key's lease.
     Origin "origin";
     /// Other nodes of the cluster, or the target of MIGRATE.

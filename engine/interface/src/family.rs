@@ -77,6 +77,12 @@ impl Module {
         modules().iter().copied().find(|module| spec.categories & module.category_bit() != 0)
     }
 
+    /// A command's spec with the flag and category of this module. It is never freed.
+    pub fn adopt(&self, spec: &Spec) -> &'static Spec {
+        let (flags, categories) = (spec.flags | flag::MODULE, spec.categories | self.category_bit());
+        Box::leak(Box::new(Spec { flags, categories, ..*spec }))
+    }
+
     fn category_bit(&self) -> u64 {
         category::FIRST_MODULE << modules().iter().position(|it| it.name == self.name).expect("it is registered")
     }
@@ -85,11 +91,7 @@ impl Module {
 impl Family {
     /// Its commands. Those of a module get its flag and category.
     pub fn specs(&self) -> impl Iterator<Item = (&'static Spec, Handler)> {
-        self.commands.iter().map(|(spec, handler)| {
-            let Some(module) = self.module else { return (spec, *handler) };
-            let (flags, categories) = (spec.flags | flag::MODULE, spec.categories | module.category_bit());
-            (&*Box::leak(Box::new(Spec { flags, categories, ..*spec })), *handler)
-        })
+        self.commands.iter().map(|(spec, handler)| (self.module.map_or(spec, |module| module.adopt(spec)), *handler))
     }
 }
 

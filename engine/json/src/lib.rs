@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! commands          one file for each kind of command
+//! selector          what search indexes read
 //! encoding, cbor    the value type: RDB fields
 //! render, patch     replies, and edits
 //! path              JSONPath and legacy paths
@@ -24,11 +25,17 @@ mod meter;
 mod patch;
 mod path;
 mod render;
+mod selector;
 #[cfg(test)]
 mod tests;
 mod text;
 
 use interface::{Family, Module, Sample};
+
+pub use self::selector::{Content, Selected, Selector};
+
+/// The type of documents.
+pub const TYPE: keyspace::Type = keyspace::Type::Module(encoding::IDENTITY.code);
 
 /// The `JSON.*` commands.
 pub static FAMILY: Family = Family { commands: commands::COMMANDS, module: Some(&MODULE) };

@@ -38,17 +38,18 @@ pub mod successors;
 mod values;
 
 pub use changes::{
-    Change, Chunk, Commands, DEMOTION_MARK, DICTIONARIES_PREFIX, Event, EventNames, EventSource, FrozenValue, Group,
-    Interest, KeyLog, Lease, Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder,
-    SerialPosition, TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
+    Change, Chunk, Commands, Coverage, DEMOTION_MARK, DICTIONARIES_PREFIX, Event, EventNames, EventSource, FrozenValue,
+    Group, Index, IndexLoader, IndexPart, IndexUpdate, Interest, Items, KeyLog, Lease, Notification, ObserverBytes,
+    Observers, QueryCounts, QueuedInvalidation, ReadyKey, RecordEnd, Recorder, SerialPosition, TOMBSTONE_MS,
+    WRAPPED_PREFIX, Waiter, load_index, register_index_loader, store_command, tag_of,
 };
 pub use compression;
 pub use cores::{CORES_MAX, CoreId, CoreSet};
 pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};
 pub use shards::{
-    BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, INDEX_BYTES_PER_ITEM, ItemCopy,
-    LargeExport, LargeKey, Lendable, LoadedKeys, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR,
+    BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, INDEX_BYTES_PER_ITEM, IndexReport,
+    ItemCopy, LargeExport, LargeKey, Lendable, LoadedKeys, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR,
     ShardStats, Shards, SpillCursor, SsdOptions, SsdPart, SsdScan, SsdScanState, TierReport, UnsentSsdItems,
     initial_owner,
 };

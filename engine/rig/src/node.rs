@@ -521,6 +521,15 @@ impl Node {
                     self.begin_tick();
                     self.home().run_job(index, job, &mut reply)
                 }
+                JobState::Waits(Wait { reason: WaitReason::Index, retry_us, .. }) => {
+                    let mut has_stepped = self.settle_disk();
+                    self.each(|cache| has_stepped |= cache.step_indexes());
+                    if !has_stepped {
+                        self.now.mono_us = self.now.mono_us.max(retry_us.unwrap_or(0));
+                        self.begin_tick();
+                    }
+                    self.home().run_job(index, job, &mut reply)
+                }
                 JobState::Waits(_) if job.held_request().is_none() && self.home().scripts.has_slow_script() => {
                     self.run_script_slice(self.location().core);
                     self.home().run_job(index, job, &mut reply)

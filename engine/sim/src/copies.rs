@@ -182,7 +182,8 @@ fn read(pieces: &[Piece], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
                     return Err(format!("{name} is twice in the snapshot"));
                 }
             }
-            FileEntry::Library(_) | FileEntry::Dictionaries(_) | FileEntry::Module { .. } => {}
+            FileEntry::Library(_) | FileEntry::Dictionaries(_) | FileEntry::Index { .. } | FileEntry::Module { .. } => {
+            }
         }
     }
     Ok(found)

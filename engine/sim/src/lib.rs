@@ -11,6 +11,7 @@
 //! forwarding: two cluster nodes with reactors, connected through a fake dialer
 //! migration:  the same nodes, while slots move between them
 //! order:      one order over all keys, with cores that pause inside a turn
+//! search:     queries against a scan of the keys, beside writes, expiry, eviction and shard moves
 //! large:      the longest tick of every command, on large values
 //! ```
 //!
@@ -50,6 +51,7 @@ pub mod prompt;
 pub mod reply;
 pub mod ring;
 mod script_form;
+pub mod search;
 pub mod simulation;
 pub mod streams;
 pub mod terms;

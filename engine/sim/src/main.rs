@@ -10,7 +10,7 @@ use cache::CacheSettings;
 use clap::{Parser, ValueEnum};
 use pinion_sim::simulation::{self, Summary, Violation};
 use pinion_sim::world::World;
-use pinion_sim::{nodes, order, trace};
+use pinion_sim::{nodes, order, search, trace};
 
 /// Runs the server's reactors in a simulated world, seed by seed.
 #[derive(Parser)]
@@ -22,8 +22,8 @@ struct Args {
     /// One seed to run.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// The scenario: one core, several cores, 16 or 64 cores, healthy or failing SSDs, several servers, or the order
-    /// over all keys.
+    /// The scenario: one core, several cores, 16 or 64 cores, healthy or failing SSDs, several servers, the order
+    /// over all keys, or search.
     #[arg(long, value_enum, default_value_t = Choice::All)]
     world: Choice,
     /// Fault-injection steps per seed with one core.
@@ -56,6 +56,7 @@ enum Choice {
     BadSsd,
     Nodes,
     Order,
+    Search,
     All,
 }
 
@@ -67,14 +68,14 @@ impl Choice {
             Choice::ManyCores => &[World::ManyCores],
             Choice::Ssd => &[World::Ssd],
             Choice::BadSsd => &[World::BadSsd],
-            Choice::Nodes | Choice::Order => &[],
+            Choice::Nodes | Choice::Order | Choice::Search => &[],
             Choice::All => &[World::OneCore, World::Cores, World::ManyCores, World::Ssd, World::BadSsd],
         }
     }
 }
 
 /// The counters of the scenarios that are not a `World`.
-type OtherCoverage = (nodes::Summary, order::Coverage);
+type OtherCoverage = (nodes::Summary, order::Coverage, search::Coverage);
 
 fn main() -> ExitCode {
     let args = Args::parse();
@@ -117,12 +118,13 @@ fn main() -> ExitCode {
 }
 
 /// The coverage counters, by name.
-fn tables(args: &Args, total: &Summary, (between, order): &OtherCoverage) -> Vec<(&'static str, u64)> {
+fn tables(args: &Args, total: &Summary, (between, order, search): &OtherCoverage) -> Vec<(&'static str, u64)> {
     let in_one = || total.seen.table().into_iter().chain(total.disk_coverage.table());
     match args.world {
         Choice::Nodes => between.table(),
         Choice::Order => order.table(),
-        Choice::All => in_one().chain(between.table()).chain(order.table()).collect(),
+        Choice::Search => search.table(),
+        Choice::All => in_one().chain(between.table()).chain(order.table()).chain(search.table()).collect(),
         _ => in_one().collect(),
     }
 }
@@ -132,7 +134,7 @@ fn run(
     args: &Args,
     seed: u64,
     total: &mut Summary,
-    (between, order): &mut OtherCoverage,
+    (between, order, search): &mut OtherCoverage,
 ) -> Result<(), (String, Violation)> {
     for &world in args.world.worlds() {
         let steps = if world == World::OneCore { args.steps } else { args.cores_steps };
@@ -144,6 +146,10 @@ fn run(
     if matches!(args.world, Choice::Order | Choice::All) {
         trace::begin(seed, args.verbose);
         *order += order::run(seed, &CacheSettings::default()).map_err(|what| ("Order".to_owned(), Violation(what)))?;
+    }
+    if matches!(args.world, Choice::Search | Choice::All) {
+        trace::begin(seed, args.verbose);
+        *search += search::run(seed).map_err(|what| ("Search".to_owned(), Violation(what)))?;
     }
     Ok(())
 }

@@ -28,6 +28,29 @@ pub struct KeyLists {
     /// The longest waits first, and blocking commands last.
     #[serde(default = "no_entries")]
     pub waiting_clients: Permitted<WaitEntry>,
+    /// The largest first.
+    #[serde(default = "no_entries")]
+    pub indexes: Permitted<IndexEntry>,
+}
+
+/// A search index.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IndexEntry {
+    /// Its name.
+    pub name: String,
+    /// As in SELECT.
+    pub database: u64,
+    /// As `num_docs` in FT.INFO.
+    pub documents: u64,
+    /// Its memory.
+    pub bytes: u64,
+    /// As `indexing` in FT.INFO.
+    pub is_building: bool,
+    /// Since it was created or loaded, including failed ones.
+    pub queries: u64,
+    /// The sum of their times from start to reply.
+    pub query_us: u64,
 }
 
 fn no_entries<T>() -> Permitted<T> {

@@ -18,5 +18,5 @@ pub mod text;
 
 pub use doctor::{Doctor, problem_ids};
 pub use document::*;
-pub use keys::{ClientEntry, CommandEntry, HotKey, KeyLists, LargeKey, Permitted, WaitEntry};
+pub use keys::{ClientEntry, CommandEntry, HotKey, IndexEntry, KeyLists, LargeKey, Permitted, WaitEntry};
 pub use problem::{Problem, Severity};

@@ -51,6 +51,8 @@ pub enum Rejection {
     Held,
     /// The tier is disabled after too many disk errors.
     Off,
+    /// A search index covers it.
+    Indexed,
 }
 
 impl Rejection {
@@ -71,11 +73,12 @@ impl Rejection {
             Rejection::Keyspace => "keyspace",
             Rejection::Held => "held",
             Rejection::Off => "off",
+            Rejection::Indexed => "indexed",
         }
     }
 
     /// All reasons, in the order of `Stats::refused`.
-    pub const ALL: [Rejection; 9] = [
+    pub const ALL: [Rejection; 10] = [
         Rejection::Size,
         Rejection::ShortLived,
         Rejection::SeenOnce,
@@ -85,6 +88,7 @@ impl Rejection {
         Rejection::Keyspace,
         Rejection::Held,
         Rejection::Off,
+        Rejection::Indexed,
     ];
 }
 

@@ -147,7 +147,7 @@ impl Follower {
         while let Some(entry) = parser.next().map_err(|error| self.unreadable(error))? {
             match entry {
                 FileEntry::Database(number) => self.database = number,
-                FileEntry::Library(_) | FileEntry::Dictionaries(_) => {}
+                FileEntry::Library(_) | FileEntry::Dictionaries(_) | FileEntry::Index { .. } => {}
                 FileEntry::Module { key: None, name } => self.feed.lock().modules.push(name),
                 FileEntry::Module { key: Some(key), name } => {
                     let key = quoted(&key);

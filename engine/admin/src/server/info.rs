@@ -341,7 +341,6 @@ fn cpu(_: &Cache, report: &Report, text: &mut String) -> fmt::Result {
     Ok(())
 }
 
-/// There are no modules, so the section has a title only.
 fn modules(_: &Cache, _: &Report, text: &mut String) -> fmt::Result {
     for interface::Module { name, version, .. } in interface::modules() {
         write!(text, "module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]\r\n")?;

@@ -154,6 +154,22 @@ impl User {
         self.all_selectors().any(|selector| selector.has_all_keys || selector.has_prefix(prefix, READ))
     }
 
+    /// Checks a command whose first argument stands for all keys with these prefixes.
+    pub fn check_prefixes(
+        &self,
+        command: Command,
+        database: usize,
+        prefixes: &[Box<[u8]>],
+        writes: bool,
+    ) -> Result<(), Violation> {
+        self.check_selectors(command, |selector| {
+            check_databases(selector, command, &[], database)?;
+            require(selector.has_command(command), Reason::Command, 0)?;
+            let is_covered = |prefix: &[u8]| selector.has_prefix(prefix, if writes { READ_WRITE } else { READ });
+            require(selector.has_all_keys || prefixes.iter().all(|prefix| is_covered(prefix)), Reason::Key, 1)
+        })
+    }
+
     #[inline(never)]
     fn check_fully(&self, command: Command, args: &[Arg<'_>], database: usize) -> Result<(), Violation> {
         self.check_selectors(command, |selector| {

@@ -217,7 +217,7 @@ impl Cache {
 
     /// Writes and counts an error reply.
     #[cold]
-    pub(crate) fn reply_error(&mut self, error: &CommandError, reply: &mut Reply<'_>) {
+    pub fn reply_error(&mut self, error: &CommandError, reply: &mut Reply<'_>) {
         let lacks_memory = self.lacks_reply_memory && error.is_about_reply_size();
         let error = if lacks_memory { &CommandError::NO_ROOM_FOR_REPLY } else { error };
         self.timing.note_gap();

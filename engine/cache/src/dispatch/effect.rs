@@ -25,6 +25,8 @@ pub enum Effect {
     DetachPrimary(ClientIndex),
     /// Resume the client's sleeping job.
     Wake(ClientIndex),
+    /// Call `Cache::step_indexes` until it returns false.
+    StepIndexes,
     /// Append these bytes to the client's output, or drop them if the client has stopped reading.
     Send(ClientIndex, Vec<u8>),
     /// Append a push message to the output of several clients. It is never dropped: a client that does not read is

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use interface::spec::{self, Spec, flag};
-use interface::{Call, Dataset, Family};
+use interface::{Call, Dataset, Family, Module};
 use protocol::Reply;
 
 use crate::dispatch::{Cache, FinishReply, Outcome};
@@ -36,11 +36,16 @@ pub(super) type Handlers = [Handler; spec::COMMANDS_MAX];
 
 static HANDLERS: OnceLock<Handlers> = OnceLock::new();
 
+/// Commands that may use their whole core, and the module that they appear to belong to.
+pub type CoreFamily = (&'static [CoreCommand], Option<&'static Module>);
+
 /// Registers the commands of the process, after its modules. Only the first call has an effect.
-pub fn register(families: &[&'static Family], lists: &[&'static [CoreCommand]]) {
+pub fn register(families: &[&'static Family], lists: &[CoreFamily]) {
     HANDLERS.get_or_init(|| {
         let of_families = families.iter().flat_map(|it| it.specs()).map(|(spec, run)| (spec, Handler::Data(run)));
-        let of_lists = lists.iter().copied().flatten().map(|(spec, run)| (spec, Handler::Core(*run)));
+        let of_lists = lists.iter().flat_map(|(commands, module)| {
+            commands.iter().map(move |(spec, run)| (module.map_or(spec, |it| it.adopt(spec)), Handler::Core(*run)))
+        });
         let (specs, handlers): (Vec<_>, Vec<_>) = of_families.chain(of_lists).unzip();
         let mut by_index = [Handler::Data(interface::container); _];
         spec::register(&specs).into_iter().zip(handlers).for_each(|(command, it)| by_index[command.index()] = it);

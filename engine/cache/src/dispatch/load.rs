@@ -138,6 +138,9 @@ impl Cache {
                     }
                 }
                 FileEntry::Dictionaries(update) => self.shards.follow_dictionaries(&update),
+                FileEntry::Index { database, definition } => {
+                    self.load_index(database, &keyspace::load_index(&definition)?);
+                }
                 FileEntry::Library(_) | FileEntry::Module { .. } => {}
             }
         }

@@ -5,7 +5,7 @@ use keyspace::Busy;
 use l1::Usage;
 
 use crate::dispatch::{
-    Cache, access, admission, blocking, hotkeys, notifications, origin, pubsub, role, slots, ssd, tracking,
+    Cache, Effect, access, admission, blocking, hotkeys, notifications, origin, pubsub, role, slots, ssd, tracking,
     tracking_sync,
 };
 use crate::stats::{Event, Incident, LogKind};
@@ -16,6 +16,9 @@ impl Cache {
         super::accounts::shrink_full(self);
         self.shards.refresh_compression();
         let has_garbage = self.long.clean_up();
+        if self.shards.has_index_work() {
+            self.effects.push(Effect::StepIndexes);
+        }
         if self.pause.is_some() || self.shards.busy() != Busy::No || self.cluster.is_handing_over() {
             return has_garbage;
         }
@@ -47,6 +50,7 @@ impl Cache {
             || self.pause.is_some()
             || self.flights.is_active()
             || self.shards.needs_sweeps()
+            || self.shards.has_index_work()
             || self.core.index() == 0 && (self.primary_role.wants_full_sync() || self.saves.is_pending())
     }
 

@@ -70,6 +70,7 @@ impl Cache {
             busy_cores: self.is_refusing().into(),
             hot_alerts: self.hot.alerts_total(),
             hot_rates: self.hot.rates(HOT_RATES_MAX),
+            indexes: self.shards.index_reports(),
             databases: (0..DATABASE_COUNT).filter_map(|index| self.database_report(index)).collect(),
             commands: Command::all().iter().filter_map(|&command| self.command_report(command)).collect(),
             errors: statistics.errors.iter().map(|(code, count)| (code.clone(), *count)).collect(),
@@ -105,6 +106,7 @@ impl Cache {
             // A client's connections are spread over the cores, so each reports more than will be shown.
             clients: self.clients.busiest(4 * count_max, self.now.mono_us),
             waiting: self.clients.waiting(count_max, self.now.mono_us),
+            indexes: self.shards.index_reports(),
         }
     }
 

@@ -117,11 +117,12 @@ impl Cache {
         self.set_loading(true);
     }
 
-    /// True if any key or function exists. Requires all shards.
+    /// True if any key, function or index exists. Requires all shards.
     pub fn has_data(&mut self) -> bool {
         let all = self.shards.held_cores();
         self.shards.map_cores(all, |shards| shards.key_count()).iter().any(|count| *count > 0)
             || !self.scripts.script_cache.libraries().is_empty()
+            || self.shards.index_count() > 0
     }
 
     /// Marks a client as the primary's connection. Each core may have one, but only that of the first is listed.

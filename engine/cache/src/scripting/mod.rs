@@ -68,6 +68,8 @@ pub struct Scripts {
     pub(crate) splices: Vec<protocol::Spliced>,
     /// The full accounts to which the running script has added.
     pub(crate) fed: crate::wait::WaitReasons,
+    /// The restricted user and client ID of the last script that has called a command on all shards.
+    pub(crate) calling_user: Option<(Arc<crate::acl::User>, u64)>,
     /// A command called by a script is running.
     pub(crate) is_calling: bool,
     /// While a resumed script runs, the time of its first command.

@@ -232,7 +232,7 @@ impl Session {
 
     /// True under CLIENT NO-TOUCH.
     #[inline]
-    pub(crate) fn is_no_touch(&self) -> bool {
+    pub fn is_no_touch(&self) -> bool {
         self.modes & mode::NO_TOUCH != 0
     }
 

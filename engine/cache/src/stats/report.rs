@@ -73,6 +73,8 @@ pub struct KeyReport {
     pub clients: Vec<ClientGroup>,
     /// The clients that have waited longest.
     pub waiting: Vec<WaitingClient>,
+    /// Its parts of the search indexes.
+    pub indexes: Vec<keyspace::IndexReport>,
 }
 
 /// The number of hot keys in a report. Each becomes a time series in the metrics.

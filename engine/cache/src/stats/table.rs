@@ -117,6 +117,8 @@ define_stats! {
         hot_rates: Vec<u64> = merge::hot_rates;
         /// Non-empty databases.
         databases: Vec<DatabaseReport> = merge::databases;
+        /// The search indexes.
+        indexes: Vec<keyspace::IndexReport> = keyspace::IndexReport::merge;
         /// Commands that were called or rejected.
         commands: Vec<CommandReport> = merge::commands;
         /// Error replies by error code.

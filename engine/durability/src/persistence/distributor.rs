@@ -104,6 +104,19 @@ impl Distributor {
         self.send(CoreId(0), Loaded::Library(code), 0);
     }
 
+    /// Sends an index. One that this version cannot read counts as an error of the load.
+    pub fn index(&mut self, database: usize, definition: &[u8]) {
+        match cache::load_index(definition) {
+            Ok(index) => (0..self.queues.len()).for_each(|core| {
+                self.send(CoreId(core as _), Loaded::Index(database, Arc::clone(&index)), definition.len());
+            }),
+            Err(why) => {
+                let mut error = self.report.error.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                error.get_or_insert(format!("a search index cannot be loaded: {why}"));
+            }
+        }
+    }
+
     /// Sends an update of the compression dictionaries.
     pub fn dictionaries(&mut self, update: &[u8]) {
         let update = Arc::<[u8]>::from(update);

@@ -379,6 +379,7 @@ impl Loader {
                     }
                 }
                 Some(FileEntry::Library(code)) => self.distributor.library(code),
+                Some(FileEntry::Index { database, definition }) => self.distributor.index(database, &definition),
                 // The SSD tier's own dictionaries are newer.
                 Some(FileEntry::Dictionaries(_)) if self.skips_keys() => {}
                 Some(FileEntry::Dictionaries(update)) => self.distributor.dictionaries(&update),
@@ -425,6 +426,10 @@ impl Loader {
     }
 
     fn skip_module_value(&mut self, key: Option<&[u8]>, name: &str) -> Result<(), String> {
+        if key.is_none() && name == cache::rdb::SEARCH_MODULE {
+            let path = self.path.display();
+            tracing::warn!("{path} may have search indexes of Redis, which are not loaded; run FT.CREATE again");
+        }
         // A module's own metadata is not user data.
         let Some(key) = key else { return Ok(()) };
         let key = String::from_utf8_lossy(key).escape_debug().to_string();

@@ -85,6 +85,23 @@ impl Bans {
         last > self.swept && self.renewed.get(&super::id_of(key)).is_none_or(|count| *count < last)
     }
 
+    /// True if one of the first `count` bans has not been swept yet.
+    #[inline]
+    pub fn has_unswept_up_to(&self, count: u64) -> bool {
+        self.swept < count
+    }
+
+    /// What `is_dead` said when there were `count` bans, about an item that has not been written since.
+    pub fn was_dead(&self, key: &Key<'_>, record: Record<'_>, count: u64) -> bool {
+        let tags = record.marks().tags;
+        if self.last(key.keyspace, key.bytes, tags) <= count {
+            return self.is_dead(key, record);
+        }
+        let after = self.renewed.get(&super::id_of(key)).map_or(self.swept, |renewed| self.swept.max(*renewed));
+        let mut earlier = (after..count).map(|number| self.ids[(number - self.forgotten()) as usize]);
+        earlier.any(|id| self.ids_of(key.keyspace, key.bytes, tags).any(|own| own == id))
+    }
+
     /// Records that an item was just written, so earlier bans no longer apply to it.
     pub fn renew(&mut self, key: &Key<'_>, record: Record<'_>) {
         if self.concerns(record) {
@@ -125,9 +142,13 @@ impl Bans {
 
     /// The number of the latest ban that matches a key with these tags, or 0.
     fn last(&self, keyspace: Keyspace, key: &[u8], tags: &[Tag]) -> u64 {
+        self.ids_of(keyspace, key, tags).filter_map(|id| self.numbers.get(&id).copied()).max().unwrap_or(0)
+    }
+
+    /// The IDs of the bans that would match a key with these tags.
+    fn ids_of(&self, keyspace: Keyspace, key: &[u8], tags: &[Tag]) -> impl Iterator<Item = u64> {
         let prefixes = self.lengths.iter().filter_map(|(length, _)| key.get(..*length)).map(Ban::Prefix);
-        let bans = tags.iter().copied().map(Ban::Tag).chain(prefixes);
-        bans.filter_map(|ban| self.numbers.get(&id_of(keyspace, ban)).copied()).max().unwrap_or(0)
+        tags.iter().copied().map(Ban::Tag).chain(prefixes).map(move |ban| id_of(keyspace, ban))
     }
 }
 

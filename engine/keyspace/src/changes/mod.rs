@@ -11,6 +11,7 @@
 //!                                      +--> a recorder, with the event's source
 //!   before the change -------------------> a snapshot, which needs the old value
 //!                                      +--> fences: leases end, versions leave tombstones
+//!   before and after it -----------------> secondary indexes
 //! ```
 //!
 //! Invariants
@@ -25,6 +26,7 @@ mod demotions;
 mod event;
 mod fences;
 mod frozen;
+mod indexes;
 mod journal;
 mod key_log;
 mod outbox;
@@ -44,6 +46,10 @@ pub(crate) use self::event::{packed, unpacked};
 pub(crate) use self::fences::{Fences, version_of};
 pub use self::fences::{Lease, TOMBSTONE_MS};
 pub use self::frozen::FrozenValue;
+pub(crate) use self::indexes::{Build, Indexes, Installed, ItemSource, ShardIndex};
+pub use self::indexes::{
+    Coverage, Index, IndexLoader, IndexPart, IndexUpdate, Items, QueryCounts, load_index, register_index_loader,
+};
 pub(crate) use self::journal::Journal;
 pub use self::journal::{Chunk, Commands, RecordEnd, SerialPosition};
 pub use self::key_log::KeyLog;
@@ -63,7 +69,7 @@ use l2::Tier;
 
 use self::demotions::Demotions;
 use self::outbox::Outbox;
-use self::ssd::{update_ssd_expiry, update_tier};
+use self::ssd::{refuse_indexed, update_ssd_expiry, update_tier};
 use self::ssd_expiries::SsdExpiries;
 use self::tracking::TrackingTable;
 use self::waiters::Waiters;
@@ -106,6 +112,7 @@ pub struct Observers {
     snapshot: Option<Box<Snapshot>>,
     pub(crate) unsent: Option<Box<UnsentKeys>>,
     key_logs: Vec<Weak<KeyLog>>,
+    pub(crate) indexes: Box<Indexes>,
     /// Some observer needs the `EventSource` of each event.
     is_recorded: bool,
 }
@@ -140,6 +147,12 @@ impl Observers {
     #[inline]
     pub(crate) fn is_active(&self) -> bool {
         self.count > 0
+    }
+
+    /// True if the only observers are indexes, and a key has none of their prefixes.
+    #[inline(never)]
+    pub(crate) fn ignores(&self, key: &[u8]) -> bool {
+        self.count == 1 && !self.indexes.list.is_empty() && !self.indexes.may_cover(key)
     }
 
     /// True if some observer needs the source of each event.
@@ -335,6 +348,7 @@ impl Observers {
         if let Event::Flushed(keyspace) = event {
             self.ssd_expiries.iter_mut().for_each(|ssd_expiries| ssd_expiries.clear(*keyspace));
             self.fences.iter_mut().for_each(|fences| fences.void_all(*keyspace));
+            self.indexes.retire(|installed| installed.keyspace == *keyspace);
         }
         if matches!(event, Event::Flushed(_) | Event::Swapped(_)) {
             self.invalidate_all(flush);
@@ -487,7 +501,14 @@ impl Observers {
             Cause::Evicted if self.fences[shard].bans.is_dead(&key, removed.record) => Event::Expired(key),
             Cause::Evicted => Event::Evicted(key, removed),
         };
-        let is_kept = self.tiers.get_mut(shard).is_some_and(|tier| update_tier(tier, &event, now_ms));
+        let is_indexed = self.indexes.may_cover(key.bytes) && {
+            self.indexes.note_removed(shard, &key, removed, (&self.fences[shard].bans, routing));
+            self.indexes.covers(&Item { value: removed.value, record: removed.record, frequency: 0 })
+        };
+        let is_kept = self.tiers.get_mut(shard).is_some_and(|tier| match event {
+            Event::Evicted(..) if is_indexed => refuse_indexed(tier, &key),
+            _ => update_tier(tier, &event, now_ms),
+        });
         self.note_departure(shard, (&key, removed), &event, is_kept);
         if self.journal.is_some() {
             self.journal_departure(database_of(databases, removed.keyspace), removed.key, is_kept);
@@ -595,6 +616,7 @@ impl Observers {
         to.fences.insert(position, self.fences.remove(from));
         to.demotions.insert(position, self.demotions.remove(from));
         to.resends.insert(position, self.resends.remove(from));
+        self.indexes.hand_over(from, &mut to.indexes, position);
         (self.last_lost, to.last_lost) = (None, None);
         to.is_fenced |= self.is_fenced;
         if !self.tiers.is_empty() {
@@ -729,7 +751,7 @@ impl Observers {
         }
     }
 
-    fn recount(&mut self) {
+    pub(crate) fn recount(&mut self) {
         let blocking_keys = self.waiters.iter().map(Waiters::len).sum::<usize>();
         self.tracked_keys = self.readers.iter().map(TrackingTable::len).sum();
         let is_copied = self.journal.is_some();
@@ -739,6 +761,7 @@ impl Observers {
             self.snapshot.is_some(),
             self.unsent.is_some(),
             self.is_fenced,
+            !self.indexes.list.is_empty(),
             is_copied,
         ];
         let others = others.map(usize::from).iter().sum::<usize>() + self.key_logs.len();

@@ -102,6 +102,13 @@ pub(super) fn update_tier(tier: &mut Tier, event: &Event<'_>, now_ms: u64) -> bo
     false
 }
 
+/// Keeps an evicted item that an index covers off the SSD, where no query would find it. Returns false.
+pub(super) fn refuse_indexed(tier: &mut Tier, key: &Key<'_>) -> bool {
+    tier.invalidate(key);
+    tier.reject(Rejection::Indexed);
+    false
+}
+
 /// Offers an item in memory to the tier of its shard. See `Offer` for `may_retry`.
 pub(crate) fn offer(
     tier: &mut Tier,

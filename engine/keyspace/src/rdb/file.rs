@@ -31,6 +31,11 @@ pub(super) const SSD_AUX: &[u8] = b"pinion-ssd";
 pub(super) const UPDATE_AUX: &[u8] = b"pinion-dictionaries";
 /// The AUX field with the ID of the next key's dictionary, if that is not its family's.
 pub(super) const DICTIONARY_AUX: &[u8] = b"pinion-dict";
+/// The AUX field with a secondary index: one byte for its database, and its definition.
+pub(super) const INDEX_AUX: &[u8] = b"pinion-index";
+
+/// The name under which Redis's search module saves its indexes. Their format is private.
+pub const SEARCH_MODULE: &str = "scdtype00";
 
 /// The AUX fields that belong to one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +60,11 @@ pub(super) fn write_aux_field(out: &mut Output<'_>, name: &[u8], value: &[u8]) {
     out.byte(opcode::AUX);
     out.string(name);
     out.string(value);
+}
+
+/// Appends the definition of a secondary index. It must precede the keys.
+pub(crate) fn write_index(database: usize, definition: &[u8], into: &mut Vec<u8>) {
+    write_aux_field(&mut Output::new(into), INDEX_AUX, &[&[database as u8], definition].concat());
 }
 
 /// The running checksum of a file.

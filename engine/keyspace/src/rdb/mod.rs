@@ -36,7 +36,8 @@ mod zipmap;
 
 pub use self::decoder::{DecodeOptions, Decoder, Loaded, is_empty_collection, read};
 pub use self::encoder::{Encoder, FieldTtls, Options};
-pub use self::file::{Check, KeyAux, write_aux_fields};
+pub(crate) use self::file::write_index;
+pub use self::file::{Check, KeyAux, SEARCH_MODULE, write_aux_fields};
 pub use self::library::{LIBRARY_VERSION, read_libraries, write_library};
 pub use self::module::unreadable_module;
 pub use self::parser::{FileEntry, FileError, FileParser};

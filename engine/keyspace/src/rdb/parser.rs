@@ -25,6 +25,13 @@ pub enum FileEntry {
     Library(Vec<u8>),
     /// An update of the compression dictionaries, for the keys that follow.
     Dictionaries(Vec<u8>),
+    /// A secondary index.
+    Index {
+        /// Its database, which exists.
+        database: usize,
+        /// Its definition, for `load_index`.
+        definition: Vec<u8>,
+    },
     /// A key with its encoded value, ready for `Decoder`.
     Item {
         /// The key.
@@ -212,6 +219,7 @@ impl<R: Read> FileParser<R> {
                 }
                 opcode::AUX => match (self.input.string()?, self.input.string()?) {
                     (name, update) if name == UPDATE_AUX => return Ok(Some(FileEntry::Dictionaries(update))),
+                    (name, value) if name == super::file::INDEX_AUX => return index_entry(&value).map(Some),
                     (name, value) => self.note_aux_field(name, value, &mut notes)?,
                 },
                 opcode::SIZES => self.input.lengths(2)?,
@@ -305,4 +313,10 @@ impl<R: Read> FileParser<R> {
 
 fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+fn index_entry(value: &[u8]) -> Result<FileEntry, FileError> {
+    let parts = value.split_first().filter(|(database, _)| usize::from(**database) < crate::route::DATABASE_COUNT);
+    let (database, definition) = parts.ok_or(FileError::UnknownAux("pinion-index"))?;
+    Ok(FileEntry::Index { database: usize::from(*database), definition: definition.to_vec() })
 }

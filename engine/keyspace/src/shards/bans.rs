@@ -89,7 +89,7 @@ impl Shards {
         if self.snapshot().is_some() {
             self.keep_for_snapshot(shard, key, true);
         }
-        self.shards[shard].store.remove(&mut self.memory, key);
+        self.remove_indexed(shard, key);
         self.shards[shard].count_change();
         self.sample_ban(key);
         let source = EventSource { is_invisible: true, ..EventSource::default() };

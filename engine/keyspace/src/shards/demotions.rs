@@ -192,17 +192,17 @@ impl Shards {
     /// While writes are paused: stores an item from the SSD as a pending demotion, and evicts nothing for it. Returns
     /// false if it has to be promoted instead.
     pub(super) fn store_unpromoted(&mut self, shard: usize, key: &Key<'_>, put: &Put<'_>) -> bool {
-        let (bytes, demotions) = (super::written_bytes(key, put), &mut self.observers.demotions[shard]);
+        let (bytes, demotions) = (super::written_bytes(key, put), &self.observers.demotions[shard]);
         // It leaves memory at the next maintenance, whereas a full stream would keep it for the whole stall.
         let fits = self.is_stream_full || demotions.waiting_bytes + bytes <= self.ssd_options.waiting_bytes_max;
         if self.is_replica || !fits {
             return false;
         }
         let was_forced = self.memory.set_forced(true);
-        let is_stored = self.shards[shard].put(&mut self.memory, key, put).is_ok();
+        let is_stored = self.put_indexed(shard, key, put).is_ok();
         self.memory.set_forced(was_forced);
         if is_stored {
-            demotions.add_waiting(key, bytes);
+            self.observers.demotions[shard].add_waiting(key, bytes);
         }
         if self.has_bans || !put.fields.block.bytes().is_empty() {
             self.note_arrival(shard, key);
@@ -232,6 +232,7 @@ impl Shards {
     /// Writes an item whose key is not in memory to the SSD of a local shard.
     fn place_on_ssd(&mut self, key: &Key<'_>, item: &Item<'_>) {
         let (shard, now_ms) = (self.index_of(key.place.slot), self.observers.clock_ms);
+        let is_indexed = self.observers.indexes.covers(item);
         let Some((tier, expiries)) = self.observers.tier_and_expiries(shard) else {
             return self.skipped_ssd_items += 1;
         };
@@ -241,7 +242,11 @@ impl Shards {
         let compressed = self.shards[shard].store.compress_for_ssd(&draft);
         let record = compressed.as_deref().and_then(|bytes| Record::parse(bytes).ok());
         let stored = record.map_or(*item, |record| Item { record, value: Stored::Inline(record.value()), ..*item });
-        let result = changes::offer(tier, key.place.hash, &evicted(key, &stored), now_ms, true);
+        // An item that an index covers stays in memory, like one that has to wait (see `move_to_ssd`).
+        let result = match is_indexed {
+            true => Err(Rejection::Busy),
+            false => changes::offer(tier, key.place.hash, &evicted(key, &stored), now_ms, true),
+        };
         if result.is_ok() && expiries.is_complete {
             expiries.add(key, item.record.expires_at_ms());
         }
@@ -261,6 +266,11 @@ impl Shards {
     fn move_to_ssd(&mut self, shard: usize, key: &Key<'_>, may_wait: bool) -> Moved {
         let Shards { shards, observers, .. } = self;
         let item = shards[shard].store.peek(key, 0);
+        if item.is_some_and(|item| observers.indexes.covers(&item)) {
+            // It stays in memory for its index.
+            observers.demotions[shard].remove(key);
+            return Moved::Kept;
+        }
         let result = match &item {
             // A banned item must not reach the SSD, where it would look newer than the ban.
             Some(item) if !observers.fences[shard].bans.is_dead(key, item.record) => {
@@ -280,14 +290,14 @@ impl Shards {
 
     /// Removes an item from memory, and tells all observers but the SSD tier and the journal.
     fn remove_demoted(&mut self, shard: usize, key: &Key<'_>, is_kept: bool) {
-        let Shards { shards, observers, memory, granted, handover, .. } = self;
+        let Shards { shards, observers, granted, handover, .. } = self;
         observers.demotions[shard].remove(key);
         let Some(item) = shards[shard].store.peek(key, 0) else { return };
         let removed = evicted(key, &item);
         granted.end(|| key.place.hash);
         observers.note_departure(shard, (key, &removed), &Event::Evicted(*key, &removed), is_kept);
         super::room::hand_over(handover, &observers.tiers[shard], item.value);
-        shards[shard].store.remove(memory, key);
+        self.remove_indexed(shard, key);
     }
 
     /// Drops the pending demotions of this core that match, as if they were on the SSD and dropped there.

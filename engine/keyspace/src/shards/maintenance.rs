@@ -34,6 +34,7 @@ impl Shards {
                 }
             });
         }
+        self.charge_indexes();
         more |= self.purge(now_ms);
         let next_ms = self.shards.iter().filter_map(|shard| shard.store().next_maintenance_ms()).min();
         self.memory.note_stores_maintained(now_ms, next_ms, more);

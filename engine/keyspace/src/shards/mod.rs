@@ -22,6 +22,7 @@ mod copy;
 mod cursors;
 mod demotions;
 mod fences;
+mod indexes;
 mod journal;
 mod largest;
 mod load;
@@ -53,6 +54,7 @@ pub use self::cold_read::ItemCopy;
 use self::cold_read::{ColdRead, Doorkeeper};
 use self::copies::Granted;
 pub use self::copies::{CopyGrant, Epochs};
+pub use self::indexes::IndexReport;
 pub use self::largest::LargeKey;
 use self::owners::Owner;
 pub use self::owners::{MoveError, ShardStats, initial_owner};
@@ -519,7 +521,9 @@ impl Shards {
             | Change::Remove { .. }
             | Change::Release { .. } => return,
         };
-        self.make_room_at(key.place.slot, RECORD_BYTES + key.bytes.len() + value_bytes);
+        let holder = self.holder_mut(key.place.slot);
+        let indexed_bytes = std::mem::take(&mut holder.observers.indexes.grown_bytes);
+        holder.make_room(RECORD_BYTES + key.bytes.len() + value_bytes + indexed_bytes);
     }
 
     /// Applies a change, without pinning its key or evicting afterwards.
@@ -540,7 +544,7 @@ impl Shards {
         let holder = self.holder_mut(slot);
         let shard = holder.index_of(slot);
         holder.granted.end(|| change.key().place.hash);
-        if holder.observers.is_active() || change.has_marks() {
+        if holder.observers.is_active() && !holder.observers.ignores(change.key().bytes) || change.has_marks() {
             let is_fenced = holder.observers.is_fenced || change.has_marks();
             return if is_fenced { self.apply_fenced(change) } else { self.apply_observed(change) };
         }
@@ -565,8 +569,7 @@ impl Shards {
         if !holder.observers.tiers.is_empty() && (is_transfer || !matches!(change, Change::Put { .. })) {
             holder.before_partial_change(shard, key, was_alive.is_some());
         }
-        let result = holder.shards[shard].commit(&mut holder.memory, change);
-        let has_changed = if result.is_err() { holder.commit_again(shard, change) } else { result }?;
+        let has_changed = holder.commit_indexed(shard, change)?;
         if matches!(change, Change::Edit { .. }) {
             if !has_changed && holder.shards[shard].store.peek(key, 0).is_some() {
                 // The edit matched no element and changed nothing.
@@ -681,6 +684,7 @@ impl Shards {
         }
         self.observers.note_for_all(&Event::Flushed(keyspace), source, self.now_ms, flush);
         self.observers.swap_waiters([keyspace; 2]);
+        self.recount_indexes();
     }
 
     /// Schedules a flush of database 0 on all held cores, in Unix milliseconds; `None` cancels it. The SSD tier

@@ -231,6 +231,8 @@ impl Shards {
         let position = to.own().take_while(|(other, _)| *other < number).count();
         to.shards.insert(position, shard);
         self.observers.hand_over(from, &mut to.observers, position);
+        self.charge_indexes();
+        to.charge_indexes();
         to.last_cas = to.last_cas.max(self.last_cas);
         to.has_bans |= self.has_bans;
     }

@@ -154,7 +154,7 @@ impl Shards {
         let Shards { removal_counts, observers, granted, memory, shards, routing, databases, now_ms, handover, .. } =
             self;
         let bytes_max = if observers.tiers.is_empty() { u64::MAX } else { SSD_ROUND_BYTES + 2 * written_bytes as u64 };
-        l1::evicting_at_most(memory, bytes_max, |memory| {
+        let result = l1::evicting_at_most(memory, bytes_max, |memory| {
             reclaim(memory, shards, &mut |shard, removed| {
                 granted.end(|| routing.place(removed.key).hash);
                 note_removed(removal_counts, observers, shard, &removed, (*routing, databases), *now_ms);
@@ -162,7 +162,9 @@ impl Shards {
                     hand_over(handover, tier, removed.value);
                 }
             })
-        })
+        });
+        self.charge_indexes();
+        result
     }
 
     /// True while an SSD tier would reject evicted items. Unlike a write, background eviction can wait for it.
@@ -199,7 +201,7 @@ fn note_removed(
     let admitted =
         |observers: &Observers| observers.tiers.get(shard).filter(|_| is_queue).map(|it| it.stats().admitted);
     let admitted_before = admitted(observers);
-    if observers.is_active() {
+    if observers.is_active() && !observers.ignores(removed.key) {
         observers.on_removed(shard, removed, layout, now_ms);
     }
     counts.has_lost_queue |= is_queue && admitted(observers) == admitted_before;

@@ -42,7 +42,8 @@ impl Shards {
     }
 
     /// Like `begin_snapshot`, with a choice for the items on the SSD.
-    pub fn begin_snapshot_of(&mut self, number: u64, first: Vec<u8>, ssd: SsdPart) {
+    pub fn begin_snapshot_of(&mut self, number: u64, mut first: Vec<u8>, ssd: SsdPart) {
+        self.save_indexes(&mut first);
         // A replica keeps expired items until its primary deletes them, since the primary may still rename them.
         let now_ms = if self.is_replica { 0 } else { self.now_ms };
         let checkpoint = self.dictionaries().checkpoint();

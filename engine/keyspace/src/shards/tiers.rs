@@ -333,15 +333,16 @@ impl Shards {
         self.memory.pin(key);
         // The item is stored even if nothing can be evicted.
         let was_forced = self.memory.set_forced(true);
-        let mut result = self.shards[shard].put(&mut self.memory, key, put);
+        let mut result = self.put_indexed(shard, key, put);
         while result.is_err() && self.make_room_to_retry() {
-            result = self.shards[shard].put(&mut self.memory, key, put);
+            result = self.put_indexed(shard, key, put);
         }
         self.memory.set_forced(was_forced);
         if self.has_bans || !put.fields.block.bytes().is_empty() {
             self.note_arrival(shard, key);
         }
-        self.make_room(written_bytes);
+        let indexed_bytes = std::mem::take(&mut self.observers.indexes.grown_bytes);
+        self.make_room(written_bytes + indexed_bytes);
         result.is_ok()
     }
 

@@ -101,7 +101,7 @@ impl<'a> Elements<'a> {
     }
 
     /// False if no element has a TTL. True if some element has one, or had one.
-    pub(crate) fn is_timed(self) -> bool {
+    pub fn is_timed(self) -> bool {
         match self {
             Elements::Packed(packed) => packed.is_timed,
             Elements::Table(table) => table.is_timed,

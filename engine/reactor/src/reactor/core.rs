@@ -140,6 +140,8 @@ pub struct Core {
     pub jobs: Vec<u32>,
     /// Connections whose long replies are to be continued.
     pub(crate) long_replies: LongReplies,
+    /// `Cache::step_indexes` may have work.
+    pub(crate) has_index_work: bool,
     /// Connections that wait, by reason.
     pub waiting: Waiting,
     /// Finds connections whose wake-up was lost.
@@ -204,6 +206,7 @@ impl Core {
             overload: Overload::default(),
             jobs: Vec::new(),
             long_replies: LongReplies::default(),
+            has_index_work: false,
             unsettled: VecDeque::new(),
             waiting: Waiting::default(),
             progress: ProgressSweep::default(),
@@ -279,10 +282,10 @@ impl Core {
         self.cache.shards.snapshot().is_some() | self.snapshot_input.is_some() | self.mesh.is_frozen
     }
 
-    /// True if jobs or long replies can run.
+    /// True if jobs, long replies or the steps of indexes can run.
     #[inline]
     pub(crate) fn has_long_work(&self) -> bool {
-        !self.jobs.is_empty() | self.long_replies.has_work()
+        !self.jobs.is_empty() | self.long_replies.has_work() | self.has_index_work
     }
 
     /// Stores the next batch of the snapshot being loaded. Returns true if more work is ready.

@@ -324,8 +324,10 @@ fn read(
             }
             (Some(FileEntry::Library(code)), Some(distributor)) => distributor.library(code),
             (Some(FileEntry::Dictionaries(update)), Some(distributor)) => distributor.dictionaries(&update),
+            (Some(FileEntry::Index { database, definition }), Some(to)) => to.index(database, &definition),
             (Some(FileEntry::Module { .. }), _) => return Err(bad("has a module value".to_owned())),
             (Some(FileEntry::Item { .. } | FileEntry::Library(_) | FileEntry::Dictionaries(_)), _) => {}
+            (Some(FileEntry::Index { .. }), None) => {}
         }
     }
 }

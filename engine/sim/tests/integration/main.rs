@@ -4,6 +4,7 @@ mod forwarding;
 mod large;
 mod order;
 mod regressions;
+mod search;
 mod seeds;
 mod sleep;
 mod waits;

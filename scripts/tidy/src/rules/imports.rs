@@ -151,6 +151,29 @@ const CRATES: &[Crate] = &[
         std_banned: &["fs", "process", "thread"],
     },
     Crate {
+        directory: "engine/vectors",
+        dependencies: Some(&[]),
+        std_banned: &["fs", "net", "os", "process", "thread", "time"],
+    },
+    Crate {
+        directory: "engine/search",
+        // `cache`: a query is a job on all cores. `frostem`: English stems. `xxhash-rust`: the keys of postings.
+        dependencies: Some(&[
+            "interface",
+            "cache",
+            "json",
+            "vectors",
+            "protocol",
+            "keyspace",
+            "item",
+            "l1",
+            "bytes",
+            "frostem",
+            "xxhash-rust",
+        ]),
+        std_banned: &["fs", "net", "os", "process", "thread", "time"],
+    },
+    Crate {
         directory: "engine/admin",
         dependencies: Some(&[
             "interface",

@@ -18,6 +18,8 @@ const PLACES: &[&str] = &[
     "engine/server/src/runtime/startup_pages.rs",
     // Calls zstd's trainer with parameters, which zstd-safe cannot.
     "storage/compression/src/cover.rs",
+    // SIMD instructions that are chosen at run time.
+    "engine/vectors/src/kernels.rs",
     // Switches stacks, and replaces functions of the C library.
     "engine/cluster-sim/src/kernel/",
     // The baseline server: a bare io_uring loop.
@@ -59,6 +61,8 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/data", Bound::Forbid),
     ("engine/bloom", Bound::Forbid),
     ("engine/json", Bound::Forbid),
+    ("engine/vectors", Bound::Deny),
+    ("engine/search", Bound::Forbid),
     ("engine/cache", Bound::Forbid),
     ("engine/admin", Bound::Forbid),
     ("engine/families", Bound::Forbid),

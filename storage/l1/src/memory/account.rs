@@ -56,7 +56,7 @@ pub struct Usage {
     pub dead_bytes: u64,
     /// Values outside the segments, rounded as the allocator does.
     pub heap_bytes: u64,
-    /// Index tables.
+    /// Index tables, and secondary indexes.
     pub index_bytes: u64,
     /// Timer wheels.
     pub wheel_bytes: u64,

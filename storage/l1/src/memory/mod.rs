@@ -185,6 +185,8 @@ pub struct Memory {
     orphans: Orphans,
     /// The size of a value that is being loaded and is not in a store yet.
     partial_bytes: u64,
+    /// The part of `Account::index_bytes` that belongs to secondary indexes.
+    secondary_bytes: u64,
     excess: Excess,
     pub(crate) defrag: Defrag,
     policy: Policy,
@@ -236,6 +238,7 @@ impl Memory {
             granted_bytes: u64::MAX,
             orphans: Orphans::default(),
             partial_bytes: 0,
+            secondary_bytes: 0,
             excess: Excess::default(),
             defrag: Defrag::default(),
             policy: options.policy,
@@ -348,6 +351,13 @@ impl Memory {
         self.account.other_bytes = self.account.other_bytes - self.partial_bytes + bytes;
         self.partial_bytes = bytes;
         self.raise_ceiling();
+    }
+
+    /// Sets the total size of the secondary indexes of the stores' keys. It counts like their own tables.
+    #[inline]
+    pub fn charge_secondary_indexes(&mut self, bytes: u64) {
+        self.account.index_bytes = self.account.index_bytes + bytes - self.secondary_bytes;
+        self.secondary_bytes = bytes;
     }
 
     /// Subtracts from the bytes set by `charge`, until its next call.

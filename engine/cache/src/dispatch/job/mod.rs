@@ -64,7 +64,7 @@ pub enum JobState {
     QueriesCores,
 }
 
-/// Something in the background that a command's reply waits for. The reply contains no values of keys.
+/// Something in the background that a command's reply waits for.
 pub trait Event: std::fmt::Debug {
     /// Writes the reply if the event has happened, or else says what it waits for.
     fn poll(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState;
@@ -76,6 +76,11 @@ pub trait Event: std::fmt::Debug {
 
     /// Makes the next `poll` reply, because nothing blocks inside a transaction or script.
     fn wait_no_longer(&mut self) {}
+
+    /// True if the reply contains values of keys.
+    fn reads_keys(&self) -> bool {
+        false
+    }
 
     /// The memory that grows with its request, in bytes.
     fn held_bytes(&self) -> usize {
@@ -321,7 +326,8 @@ impl Job {
     /// True if the reply contains, or will contain, values that other clients may have changed since.
     pub fn may_have_read(&self) -> bool {
         match &self.kind {
-            Kind::Postponed(..) | Kind::Long(..) | Kind::Event(_) => false,
+            Kind::Postponed(..) | Kind::Long(..) => false,
+            Kind::Event(event) => event.reads_keys(),
             Kind::Deferred(..) | Kind::Attempt(..) | Kind::SsdKeys(_) => true,
             Kind::Awaiting { wait, .. } => wait.has_run(),
             Kind::Keys(_) | Kind::Loan { .. } | Kind::Gather(_) | Kind::PendingExec(_) | Kind::Script => true,

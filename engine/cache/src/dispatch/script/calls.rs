@@ -280,6 +280,9 @@ fn check_call(
     {
         return Err(access::deny_in_script(cache, (user, state.client_id), violation, request));
     }
+    if flags & flag::BORROWS_ALL != 0 {
+        cache.scripts.calling_user = state.user.map(|user| (std::sync::Arc::new(user.clone()), state.client_id));
+    }
     if state.is_read_only && flags & (flag::WRITE | flag::MAY_REPLICATE) != 0 {
         return Err(CommandError::text("ERR Write commands are not allowed from read-only scripts."));
     }

@@ -93,12 +93,14 @@ struct SnapshotEnd {
     rest: Vec<u8>,
     /// The database that is selected at the start of the stream.
     stream_database: u64,
+    /// It has data of Redis's search module.
+    has_search_data: bool,
 }
 
 impl SnapshotEnd {
     fn of(parts: FileParser<impl Read>) -> SnapshotEnd {
         let (length, stream_database) = (parts.position(), parts.stream_database());
-        SnapshotEnd { length, rest: parts.into_rest().0, stream_database }
+        SnapshotEnd { length, rest: parts.into_rest().0, stream_database, has_search_data: false }
     }
 }
 
@@ -146,7 +148,7 @@ impl ReplicaLink {
         let began_us = self.clock.now().mono_us;
         tracing::info!("replica of {}:{}: full sync started", primary.host, primary.port);
         let (keys, stream_database) = with_keep_alive(self.live.environment(), link, |link| {
-            self.replace_data(link, &framing, stream_id, revision)
+            self.replace_data(link, &framing, (primary, stream_id), revision)
         })?;
         let took_ms = (self.clock.now().mono_us - began_us) / 1000;
         tracing::info!("replica of {}:{}: full sync loaded {keys} keys in {took_ms} ms", primary.host, primary.port);
@@ -158,15 +160,15 @@ impl ReplicaLink {
         &mut self,
         link: SharedLink<'_, '_>,
         framing: &Framing,
-        stream_id: &str,
+        (primary, stream_id): (&Primary, &str),
         revision: u64,
     ) -> Result<(u64, u64), LinkError> {
         let direct = if self.position.id.is_empty() { self.remove_data(revision)? } else { None };
         let (mut distributor, read) = match direct {
             Some(mut distributor) => {
                 let read = self.distribute(link.take(framing.bytes_max()), &mut distributor).and_then(|ending| {
-                    let database = ending.stream_database;
-                    framing.end(link, ending).map(|()| database)
+                    let found = (ending.stream_database, ending.has_search_data);
+                    framing.end(link, ending).map(|()| found)
                 });
                 (distributor, read)
             }
@@ -178,13 +180,17 @@ impl ReplicaLink {
                 self.replica_role.update_stats(revision, |stats| stats.has_snapshot = true);
                 let distributor = self.remove_data(revision)?;
                 let mut distributor = distributor.ok_or_else(|| LinkError::Transient(PRIMARY_CHANGED.to_owned()))?;
-                let read = self.distribute(snapshot, &mut distributor).map(|ending| ending.stream_database);
+                let read =
+                    self.distribute(snapshot, &mut distributor).map(|it| (it.stream_database, it.has_search_data));
                 (distributor, read)
             }
         };
+        if matches!(read, Ok((_, true))) {
+            self.copy_indexes(primary, revision, &mut distributor);
+        }
         let store_error = self.await_cores(&mut distributor);
         // A partial load is not served: clients get -LOADING until the next attempt succeeds.
-        let stream_database = read?;
+        let (stream_database, _) = read?;
         if let Some(error) = store_error {
             return Err(LinkError::Persistent(error));
         }
@@ -217,11 +223,12 @@ impl ReplicaLink {
     /// Distributes a snapshot to the cores.
     fn distribute(&self, source: impl Read, distributor: &mut Distributor) -> Result<SnapshotEnd, LinkError> {
         let mut parts = FileParser::new(source).map_err(|error| unreadable(&error, ""))?;
-        let mut database = 0;
+        let (mut database, mut has_search_data) = (0, false);
         while let Some(part) = self.next_part(&mut parts, Some(distributor))? {
             match part {
                 FileEntry::Database(number) => database = number as usize,
                 FileEntry::Library(code) => distributor.library(code),
+                FileEntry::Index { database, definition } => distributor.index(database, &definition),
                 FileEntry::Dictionaries(update) => distributor.dictionaries(&update),
                 FileEntry::Item { key, expires_at_ms, notes, value } => {
                     distributor.item(database, key, expires_at_ms, notes, value);
@@ -229,10 +236,10 @@ impl ReplicaLink {
                 FileEntry::Module { key: Some(key), name } => {
                     tracing::warn!("skipped key \"{}\": its value has the module type {name}", key.escape_ascii());
                 }
-                FileEntry::Module { key: None, .. } => {}
+                FileEntry::Module { key: None, name } => has_search_data |= name == cache::rdb::SEARCH_MODULE,
             }
         }
-        Ok(SnapshotEnd::of(parts))
+        Ok(SnapshotEnd { has_search_data, ..SnapshotEnd::of(parts) })
     }
 
     /// Reads the next part, and rejects one that this server cannot store.

@@ -15,6 +15,7 @@ mod commands;
 mod full_sync;
 mod handshake;
 mod in_place;
+mod indexes;
 mod progress;
 mod shard;
 mod socket;

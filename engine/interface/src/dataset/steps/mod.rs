@@ -31,7 +31,7 @@ use l1::Object;
 pub use self::compute::{AT_ONCE_WORK_MAX, Attempt, Compute, Computed, Repeatable, Steps, downcast};
 pub use self::index::SplitIndex;
 pub use self::reply::{Cost, LARGE_REPLY_BYTES, LongReply, Output, count_at_once, reply_in_steps};
-use self::routine::Routine;
+pub use self::routine::Routine;
 pub use self::strings::{AT_ONCE_KEYS_MAX, PREFETCHED_KEYS, Reading, SLICE_BYTES, SLICE_KEYS, Strings};
 
 /// An object up to this size is freed at once.
@@ -67,9 +67,14 @@ impl LongWork {
         self.attempts.start(attempt, sources, compute);
     }
 
+    /// Prepares `work`, which the caller runs step by step.
+    pub fn routine(&self, work: impl FnOnce(&Stepper<'_>) + 'static) -> Routine {
+        Routine::new(&self.attempts.routines, |stepper, _| work(stepper))
+    }
+
     /// Runs the first step of `work` now, and the others in `clean_up`.
     pub fn run_in_background(&self, work: impl FnOnce(&Stepper<'_>) + 'static) {
-        Routine::new(&self.attempts.routines, |stepper, _| work(stepper)).step();
+        self.routine(work).step();
     }
 
     /// Runs a step of an abandoned computation. Returns false if there is none.

@@ -55,7 +55,7 @@ impl Drop for Routines {
 }
 
 /// A closure in progress.
-pub(super) struct Routine {
+pub struct Routine {
     body: Option<Body>,
     is_stopped: Rc<Cell<bool>>,
     routines: Rc<Routines>,
@@ -64,7 +64,7 @@ pub(super) struct Routine {
 impl Routine {
     /// Prepares `work`, which also gets a flag that asks it to end early. If the host has no memory for a stack, it
     /// runs at once.
-    pub fn new(routines: &Rc<Routines>, work: impl FnOnce(&Stepper<'_>, &Cell<bool>) + 'static) -> Routine {
+    pub(super) fn new(routines: &Rc<Routines>, work: impl FnOnce(&Stepper<'_>, &Cell<bool>) + 'static) -> Routine {
         let is_stopped = Rc::new(Cell::new(false));
         let stack = routines.stacks.borrow_mut().pop().or_else(|| DefaultStack::new(STACK_BYTES).ok());
         let body = if let Some(stack) = stack {

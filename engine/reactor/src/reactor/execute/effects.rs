@@ -38,6 +38,7 @@ fn apply_all(core: &mut Core) {
                 close_primary_link(core, client);
             }
             Effect::Wake(client) => core.jobs.push(core.cache.session(client).connection),
+            Effect::StepIndexes => core.has_index_work = true,
             Effect::Send(client, bytes) => send_to_monitor(core, client, &bytes),
             Effect::Push { to, message, is_invalidation } => {
                 to.iter().for_each(|client| push(core, *client, &message, is_invalidation));

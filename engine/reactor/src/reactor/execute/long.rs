@@ -1,4 +1,4 @@
-//! The last phase of a tick: steps of long replies, and further steps of the commands that compute.
+//! The last phase of a tick: steps of long replies and of indexes, and further steps of the commands that compute.
 
 use cache::WaitReason;
 
@@ -13,7 +13,8 @@ pub fn run(core: &mut Core) {
     let (began_ns, mut may_compute) = (core.cache.stopwatch_ns(), !core.mesh.is_frozen);
     while !core.budget.is_spent() {
         may_compute = may_compute && compute_step(core);
-        if !write_step(core) && !may_compute {
+        core.has_index_work = core.has_index_work && !core.mesh.is_frozen && core.cache.step_indexes();
+        if !write_step(core) && !may_compute && !core.has_index_work {
             break;
         }
         core.charge_budget(began_ns);

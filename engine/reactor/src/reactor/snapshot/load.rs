@@ -31,6 +31,8 @@ pub enum Loaded {
     Chunk(Vec<u8>),
     /// The source code of a function library.
     Library(Vec<u8>),
+    /// An index of a database. Every core gets it before the keys.
+    Index(usize, Arc<dyn cache::Index>),
     /// An update of the compression dictionaries. Every core gets it before the keys that need it.
     Dictionaries(Arc<[u8]>),
 }
@@ -162,6 +164,12 @@ impl SnapshotInput {
     fn store(&mut self, cache: &mut Cache, loaded: Loaded) -> Result<(), String> {
         let (database, key, expires_at_ms, notes, value) = match loaded {
             Loaded::Library(code) => return cache::load_functions(cache, &code).map(drop),
+            Loaded::Index(database, index) => {
+                if !cache.load_index(database, &index) && cache.shards.core().index() == 0 {
+                    tracing::warn!("skipped the index \"{}\": a cluster has no search", index.name().escape_ascii());
+                }
+                return Ok(());
+            }
             Loaded::Dictionaries(update) => {
                 cache.shards.follow_dictionaries(&update);
                 return Ok(());

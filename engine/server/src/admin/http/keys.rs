@@ -10,11 +10,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cache::config::Renames;
-use cache::{Command, Config, Credential, FailedLogin, Incident, Incidents, KeyReport, LargeKey, Login};
+use cache::{Command, Config, Credential, FailedLogin, Incident, Incidents, IndexReport, KeyReport, LargeKey, Login};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
 use status::text::printable;
-use status::{ClientEntry, CommandEntry, HotKey, KeyLists, Permitted, WaitEntry};
+use status::{ClientEntry, CommandEntry, HotKey, IndexEntry, KeyLists, Permitted, WaitEntry};
 
 use super::endpoints::{Endpoints, Refusal};
 
@@ -89,9 +89,28 @@ pub(super) fn lists(reports: &[KeyReport], login: &Login, renames: &Renames) -> 
         hot_keys: permitted(login, renames, Command::HOTKEYS_TOP, hot),
         largest_keys: permitted(login, renames, Command::PINION_BIGKEYS, largest),
         slow_commands: permitted(login, renames, Command::SLOWLOG_GET, slow),
+        indexes: match Command::find(b"ft.info") {
+            Some(command) => permitted(login, renames, command, indexes(reports)),
+            None => Permitted::Entries(Vec::new()),
+        },
         clients: permitted(login, renames, Command::CLIENT_LIST, clients(reports).into_iter()),
         waiting_clients: permitted(login, renames, Command::CLIENT_LIST, waiting),
     }
+}
+
+fn indexes(reports: &[KeyReport]) -> impl Iterator<Item = IndexEntry> {
+    let mut all = Vec::new();
+    reports.iter().for_each(|report| IndexReport::merge(&mut all, &report.indexes));
+    all.sort_by_key(|index| std::cmp::Reverse(index.bytes));
+    all.into_iter().map(|IndexReport { database, name, documents, bytes, building_shards, queries }| IndexEntry {
+        name: shown(&name),
+        database: database as u64,
+        documents,
+        bytes,
+        is_building: building_shards > 0,
+        queries: queries.count,
+        query_us: queries.total_us,
+    })
 }
 
 /// Adds up each client's connections to all cores.

@@ -10,6 +10,7 @@
 mod backups;
 mod cluster;
 mod encode;
+mod indexes;
 mod origins;
 mod server;
 
@@ -128,7 +129,8 @@ fn families() -> Vec<Family> {
         help: metric.help.trim_start(),
         values: Values::Scalar(metric),
     };
-    let derived = [server::FAMILIES, cluster::FAMILIES, origins::FAMILIES, backups::FAMILIES].concat();
+    let derived =
+        [server::FAMILIES, cluster::FAMILIES, origins::FAMILIES, indexes::FAMILIES, backups::FAMILIES].concat();
     let mut all: Vec<Family> = SCALAR_METRICS.iter().map(scalar).chain(derived).collect();
     all.sort_unstable_by_key(|family| family.name);
     all

@@ -3,7 +3,7 @@
 // The password is kept only in this module. It is sent again only after it has been accepted, and is dropped at the
 // first refusal, because the server counts each wrong one as a failed login.
 
-/** @import { ClientEntry, CommandEntry, HotKey, KeyLists, LargeKey, Permitted, WaitEntry } from './types.js' */
+/** @import { ClientEntry, CommandEntry, HotKey, IndexEntry, KeyLists, LargeKey, Permitted, WaitEntry } from './types.js' */
 import { showAdvice } from './advice.js';
 import { RequestError, fetchAdvice, fetchKeys } from './api.js';
 import { byId, cardHead, html, icon, meter, render, table, withCode } from './dom.js';
@@ -109,6 +109,7 @@ function showLists(lists) {
     card('clients', cardHead('Busiest clients', 'By host and name'), lists.clients, clients, 'No clients'),
     card('slow-commands', cardHead('Slow commands', 'Newest first'), lists.slow_commands, slowCommands, 'None logged'),
     card('waiting-clients', cardHead('Waiting clients', 'Longest first'), lists.waiting_clients, waits, 'Nobody waits'),
+    card('indexes', cardHead('Search indexes', 'Largest first'), lists.indexes, indexes, 'No indexes'),
   );
 }
 
@@ -122,6 +123,20 @@ function card(id, head, list, show, empty) {
     ? html('p.empty.denied', icon('lock'), html('span', withCode(capitalized(list.denied))))
     : list.entries.length ? show(list.entries) : html('p.empty', empty);
   return Object.assign(html('div.card', head, content), { id });
+}
+
+/** @param {IndexEntry[]} entries */
+function indexes(entries) {
+  return table(
+    [['Index', '.wide'], ['Documents', '.number'], ['Memory', '.number'], ['Queries', '.number'], ['Mean', '.number']],
+    entries.map((index) => [
+      keyName({ key: index.name, database: index.database }),
+      index.is_building ? `${compact(index.documents)}, building` : compact(index.documents),
+      bytes(index.bytes),
+      compact(index.queries),
+      index.queries > 0 ? latency(index.query_us / index.queries) : '',
+    ]),
+  );
 }
 
 /** @param {HotKey[]} keys */
@@ -185,7 +200,7 @@ function slowCommands(commands) {
   );
 }
 
-/** @param {HotKey | LargeKey} entry */
+/** @param {{key: string, database: number}} entry */
 function keyName({ key, database }) {
   return [html('span.key', key || '""'), database !== 0 && html('span.tag', `db ${database}`)];
 }

@@ -73,9 +73,11 @@
  *   requests: number}} ClientEntry
  * @typedef {{id: number, client: string, client_name: string, reason: string, holder: string,
  *   duration_us: number}} WaitEntry
+ * @typedef {{name: string, database: number, documents: number, bytes: number, is_building: boolean,
+ *   queries: number, query_us: number}} IndexEntry
  * @typedef {{hot_keys: Permitted<HotKey>, largest_keys: Permitted<LargeKey>,
  *   slow_commands: Permitted<CommandEntry>, clients: Permitted<ClientEntry>,
- *   waiting_clients: Permitted<WaitEntry>}} KeyLists
+ *   waiting_clients: Permitted<WaitEntry>, indexes: Permitted<IndexEntry>}} KeyLists
  */
 
 /**

@@ -1,0 +1,25 @@
+//! pinion-vectors: exact search for the nearest vectors, at a quarter of the cost of reading them all.
+//!
+//! A `Table` keeps one byte per dimension of each vector, and the length of the rounding error. That gives a lower
+//! bound on its distance from a query. The caller computes the true distance only if the bound cannot exclude it.
+//!
+//! ```text
+//! table      the codes of vectors, and the scan
+//! probe      a query vector, its true distances and its bounds
+//! space      element types and metrics
+//! kernels    integer dot products
+//! ```
+//!
+//! Invariant: no bound exceeds the distance that `Probe::distance` returns. A test checks this on random vectors.
+#![deny(unsafe_code)]
+
+#[allow(unsafe_code, reason = "it calls SIMD instructions after checking that the CPU has them")]
+mod kernels;
+mod probe;
+mod space;
+mod table;
+
+pub use self::kernels::kernel_name;
+pub use self::probe::Probe;
+pub use self::space::{Element, Metric, Space};
+pub use self::table::Table;
