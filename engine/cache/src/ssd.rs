@@ -32,6 +32,8 @@ pub struct DiskFetches {
     pub(crate) busy_count: u64,
     /// The items that were too large, and those that a full index has displaced, at the last sample.
     pub(crate) oversized_count: u64,
+    /// The items that the tiers have refused because an index covers them.
+    pub(crate) indexed_count: u64,
     pub(crate) displaced_count: u64,
     /// Since when reads have had no room, because values that cannot be sent yet fill it. By `Cache::ssd_time_us`.
     pub(crate) blocked_since_us: Option<u64>,
@@ -101,6 +103,7 @@ impl DiskFetches {
             self.dropped_count = tiers.stats.evicted + tiers.stats.displaced;
             (self.oversized_count, self.displaced_count) =
                 (tiers.stats.refused[l2::Rejection::Size as usize], tiers.stats.displaced);
+            self.indexed_count = tiers.stats.refused[l2::Rejection::Indexed as usize];
             self.fault_count = tiers.stats.errors + tiers.stats.damaged;
             let refused = l2::Rejection::ALL.into_iter().zip(tiers.stats.refused);
             self.busy_count = refused.filter(|(reason, _)| reason.is_temporary()).map(|(_, count)| count).sum();

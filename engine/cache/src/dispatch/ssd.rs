@@ -101,8 +101,10 @@ pub(super) fn sample(cache: &mut Cache) {
     let (dropped_before, keys_before) = (cache.fetches.dropped_count, cache.fetches.key_count);
     let (faults_before, busy_before) = (cache.fetches.fault_count, cache.fetches.busy_count);
     let (oversized_before, displaced_before) = (cache.fetches.oversized_count, cache.fetches.displaced_count);
+    let indexed_before = cache.fetches.indexed_count;
     cache.fetches.sample(&mut cache.dataset.shards);
     for (incident, count) in [
+        (Incident::SsdIndexed, cache.fetches.indexed_count.saturating_sub(indexed_before)),
         (Incident::SsdOversized, cache.fetches.oversized_count.saturating_sub(oversized_before)),
         (Incident::SsdIndexFull, cache.fetches.displaced_count.saturating_sub(displaced_before)),
         (Incident::SsdScanIncomplete, std::mem::take(&mut cache.shards.incomplete_scans)),

@@ -65,6 +65,8 @@ pub enum Incident {
     SsdBusy,
     /// An evicted item was too large for the SSD tier.
     SsdOversized,
+    /// An evicted item was kept off the SSD tier, because a search index covers it.
+    SsdIndexed,
     /// The SSD tier dropped an item because its index was full.
     SsdIndexFull,
     /// A scan may have missed keys that moved between memory and the SSD.
@@ -89,7 +91,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 38] = [
+    pub const ALL: [Incident; 39] = [
         Incident::WrongPassword,
         Incident::UnknownCertificate,
         Incident::MemoryFull,
@@ -118,6 +120,7 @@ impl Incident {
         Incident::SsdRefused,
         Incident::SsdBusy,
         Incident::SsdOversized,
+        Incident::SsdIndexed,
         Incident::SsdIndexFull,
         Incident::SsdScanIncomplete,
         Incident::SsdExpirySkipped,

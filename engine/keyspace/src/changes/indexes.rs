@@ -189,6 +189,8 @@ pub(crate) struct Installed {
     pub coverage: Coverage,
     /// By the shard's index on this core.
     pub shards: Vec<ShardIndex>,
+    /// The memory that the keys which its builds have found on the SSD will take.
+    pub ssd_bytes: u64,
     /// False only if none of these parts has work.
     pub has_work: bool,
 }
@@ -208,7 +210,7 @@ pub(crate) struct Build {
     pub walk: Option<l2::Walk>,
     /// That walk has yet to begin.
     pub wants_walk: bool,
-    /// Keys on the SSD that have yet to arrive in memory.
+    /// Keys on the SSD that have yet to arrive in memory. They are read once the walk has ended.
     pub awaited: Vec<Box<[u8]>>,
 }
 

@@ -267,6 +267,8 @@ impl Shards {
             // Snapshot the item before its object is taken out.
             holder.keep_for_snapshot(shard, from, false);
         }
+        // The same for running queries. The removal of the key updates the indexes.
+        holder.before_index_change(shard, from);
         let Some(object) = holder.shards[shard].store.take_object(&mut holder.memory, from) else { return Ok(false) };
         let parcel = ObjectCell::new(object);
         let put = Put { value: Value::Object(&parcel), fields };

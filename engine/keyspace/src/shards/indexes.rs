@@ -16,6 +16,7 @@ use crate::changes::{
 use crate::cores::CoreSet;
 use crate::rdb;
 use crate::stepper::{BYTES_PER_WORK, LOOKUP_WORK};
+use crate::values::Type;
 
 /// The work of one step of a build.
 const BUILD_WORK: usize = 1024;
@@ -23,6 +24,8 @@ const BUILD_WORK: usize = 1024;
 const SCANNED_KEYS: usize = 64;
 /// A build waits for at most this many reads from the SSD per shard.
 const AWAITED_MAX: usize = 8;
+/// About what a document takes in memory besides its key and value.
+const ENTRY_BYTES: usize = 200;
 
 /// The size and use of an index.
 #[derive(Clone, Debug)]
@@ -92,6 +95,7 @@ impl Shards {
                 index: Arc::clone(index),
                 coverage,
                 shards: parts,
+                ssd_bytes: 0,
                 has_work: true,
             });
             shards.recount_indexes();
@@ -188,10 +192,13 @@ impl Shards {
         });
     }
 
-    /// True if a held core cannot go on building an index, because its memory is full and nothing can be evicted.
-    pub fn lacks_room_for_index(&mut self) -> bool {
+    /// True if a held core cannot go on building an index for lack of memory.
+    pub fn lacks_room_for_index(&mut self, index: &dyn Index) -> bool {
         let mut lacks_room = false;
-        self.for_each_held(|shards| lacks_room |= shards.has_index_work() && !shards.has_room_to_build());
+        self.for_each_held(|shards| {
+            let mut own = shards.observers.indexes.list.iter().filter(|it| std::ptr::addr_eq(&*it.index, index));
+            lacks_room |= own.any(|it| it.shards.iter().any(|it| it.build.is_some()) && !shards.has_room_to_build(it));
+        });
         lacks_room
     }
 
@@ -264,9 +271,9 @@ impl Shards {
         }
     }
 
-    /// Returns true if `update_indexes` has to follow the change.
+    /// Lets running queries read an item that is about to change. Returns true if `update_indexes` has to follow.
     #[inline]
-    fn before_index_change(&mut self, shard: usize, key: &Key<'_>) -> bool {
+    pub(super) fn before_index_change(&mut self, shard: usize, key: &Key<'_>) -> bool {
         let is_covered = self.observers.indexes.may_cover(key.bytes);
         if is_covered {
             self.tell_indexes(shard, key);
@@ -323,8 +330,10 @@ impl Shards {
         woken.or(has_built.then(CoreSet::default))
     }
 
-    fn has_room_to_build(&self) -> bool {
-        self.is_replica || self.memory.fits_after_eviction(Growth::of(1), 0)
+    /// Documents from the SSD that cannot all fit would evict each other, and so be lost. They stay there instead.
+    fn has_room_to_build(&self, installed: &Installed) -> bool {
+        installed.ssd_bytes <= self.memory.even_limit()
+            && (self.is_replica || self.memory.fits_after_eviction(Growth::of(1), 0))
     }
 
     /// Returns false if the build has ended, or has to wait.
@@ -333,7 +342,7 @@ impl Shards {
         if self.observers.indexes.list[at].shards[shard].build.is_none() || self.busy != Busy::No {
             return false;
         }
-        if !self.has_room_to_build() {
+        if !self.has_room_to_build(&self.observers.indexes.list[at]) {
             return false;
         }
         let mut build = self.observers.indexes.list[at].shards[shard].build.take().unwrap_or_default();
@@ -346,6 +355,10 @@ impl Shards {
         match has_ended && !build.wants_walk && build.walk.is_none() {
             true => shard_index.part.end_build(),
             false => shard_index.build = Some(build),
+        }
+        let installed = &mut self.observers.indexes.list[at];
+        if installed.shards.iter().all(|shard| shard.build.is_none()) {
+            installed.ssd_bytes = 0;
         }
         self.charge_indexes();
         self.refresh_compression();
@@ -384,42 +397,55 @@ impl Shards {
 
     /// Returns false if it waits for the SSD.
     fn build_from_ssd(&mut self, at: usize, shard: usize, build: &mut Build) -> bool {
-        let (keyspace, now_ms) = (self.observers.indexes.list[at].keyspace, self.observers.clock_ms);
         // A load or a primary's command may be about to replace these keys, and a pause must not see them arrive.
         if self.is_loading || self.now_ms == 0 || self.are_writes_paused {
             return false;
+        } else if build.wants_walk || build.walk.is_some() {
+            return self.walk_ssd(at, shard, build);
         }
-        let awaited_count = build.awaited.len();
-        let mut fetched_count = 0;
-        build.awaited.retain(|key| {
-            fetched_count += 1;
-            fetched_count > AWAITED_MAX || self.fetch(&self.key_of(keyspace, key), false)
-        });
-        let (indexes, mut work) = (&self.observers.indexes, 0);
+        let (keyspace, count) = (self.observers.indexes.list[at].keyspace, build.awaited.len());
+        let mut next = build.awaited.split_off(count.saturating_sub(AWAITED_MAX));
+        next.retain(|key| self.fetch(&self.key_of(keyspace, key), false));
+        build.awaited.append(&mut next);
+        build.awaited.len() < count
+    }
+
+    /// Looks for more keys of an index that are only on the SSD. Returns false if it waits for a read.
+    fn walk_ssd(&mut self, at: usize, shard: usize, build: &mut Build) -> bool {
+        let (store, routing, now_ms) = (&self.shards[shard].store, self.routing, self.observers.clock_ms);
+        let Installed { keyspace, coverage, ssd_bytes, .. } = &mut self.observers.indexes.list[at];
         let Some(tier) = self.observers.tiers.get_mut(shard) else {
             (build.walk, build.wants_walk) = (None, false);
             return true;
         };
-        let note = |l2::Item { record, value }: l2::Item<'_>, awaited: &mut Vec<Box<[u8]>>| {
-            let item = Item { record, value: Stored::Inline(value.unwrap_or(record.value())), frequency: 0 };
-            awaited.extend(indexes.covers(&item).then(|| record.key().into()));
-            item.value.bytes().len()
+        let mut note = |l2::Item { record, value }: l2::Item<'_>| {
+            let (key, value) = (record.key(), value.unwrap_or(record.value()));
+            let is_covered = record.keyspace() == *keyspace
+                && coverage.has_key(key)
+                && Type::of_value(record.kind().class(), &Stored::Inline(value)) == Some(coverage.kind);
+            if is_covered
+                && store.peek(&Key { keyspace: *keyspace, place: routing.place(key), bytes: key }, 0).is_none()
+            {
+                *ssd_bytes += (key.len() + value.len() + ENTRY_BYTES) as u64;
+                build.awaited.push(key.into());
+            }
+            value.len()
         };
-        let has_arrivals = build.awaited.len() < awaited_count;
+        let mut work = 0;
         if std::mem::take(&mut build.wants_walk) {
-            tier.unwritten_large(now_ms).for_each(|large| _ = note(large.item(), &mut build.awaited));
+            tier.unwritten_large(now_ms).for_each(|large| _ = note(large.item()));
             (build.walk, work) = (tier.walk_keys(keyspace.0, 0), 1);
         }
-        while let Some(walk) = build.walk.as_mut().filter(|_| work < BUILD_WORK && build.awaited.len() < AWAITED_MAX) {
+        while let Some(walk) = build.walk.as_mut().filter(|_| work < BUILD_WORK) {
             let bytes = match tier.step(walk, now_ms) {
-                Step::Item(item) => note(item, &mut build.awaited),
-                Step::Large(large) => note(large.item(), &mut build.awaited),
+                Step::Item(item) => note(item),
+                Step::Large(large) => note(large.item()),
                 Step::Outdated(_, bytes) | Step::Skipped(bytes) => bytes,
                 Step::Waiting => break,
                 Step::Done => build.walk.take().map_or(0, |_| 0),
             };
             work += LOOKUP_WORK + bytes / BYTES_PER_WORK;
         }
-        has_arrivals || work > 0
+        work > 0
     }
 }

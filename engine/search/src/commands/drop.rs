@@ -116,7 +116,7 @@ impl Dropping {
             })?;
             // A primary's command cannot fail or wait, and its documents are in memory.
             if !is_ready && !cache.is_replaying() {
-                return self.wait.again(cache, self.is_at_once).map(Some);
+                return self.wait.again(cache, &self.index, self.is_at_once).map(Some);
             }
             self.has_begun = true;
         }

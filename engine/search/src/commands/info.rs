@@ -10,7 +10,8 @@ use protocol::{Reply, Version};
 
 use super::{READ, open};
 use crate::args::Result;
-use crate::index::{SearchIndex, locked};
+use crate::index::{CURSORS_MAX, SearchIndex, locked};
+use crate::query::postings::POSTING_BYTES;
 use crate::schema::{ELEMENTS, Field, Kind, METRICS, Schema};
 
 pub const INFO: Spec = Spec {
@@ -32,31 +33,16 @@ pub fn info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result
             [part.document_count(), terms, postings, vector_bytes, part.held_bytes(), part.is_building().into(), 1];
         totals.iter_mut().zip(own).for_each(|(total, own)| *total += own);
     })?;
-    let [documents, terms, postings, vector_bytes, bytes, building, shards] = totals;
-    let (megabytes, queries) = (|bytes: usize| Part::Double(bytes as f64 / f64::from(1 << 20)), index.queries());
-    let (schema, failures) = (index.schema(), index.failure_count.load(Relaxed) as usize);
+    let (schema, failures, building) = (index.schema(), index.failure_count.load(Relaxed) as usize, totals[5]);
     let mut all = definition(&index, &schema);
-    all.extend([
-        ("num_docs", Part::Count(documents)),
-        ("max_doc_id", Part::Count(index.last_serial.load(Relaxed) as usize)),
-        ("num_terms", Part::Count(terms)),
-        ("num_records", Part::Count(postings)),
-        ("inverted_sz_mb", megabytes(postings * crate::query::postings::POSTING_BYTES)),
-        ("vector_index_sz_mb", megabytes(vector_bytes)),
-        ("total_index_memory_sz_mb", megabytes(bytes)),
-        ("hash_indexing_failures", Part::Count(failures)),
-        ("indexing", Part::Count(building.min(1))),
-        ("percent_indexed", Part::Double(1.0 - building as f64 / shards as f64)),
-        ("number_of_uses", Part::Count(queries.count as usize)),
-        ("cursor_stats", Part::Map(vec![("index_total", Part::Count(locked(&index.cursors).len()))])),
-    ]);
+    all.extend(statistics(&index, totals));
     let words = schema.given_stop_words.as_ref();
     all.extend(
         words.map(|words| ("stopwords_list", Part::List(words.iter().map(|it| Part::Bytes(it.clone())).collect()))),
     );
     let last = locked(&index.last_failure).as_ref().map(|(key, error)| (key.clone(), error.as_str().to_owned()));
     let (key, error) = last.unwrap_or_else(|| ("N/A".into(), "N/A".into()));
-    let status = if building > 0 && cache.shards.lacks_room_for_index() { "OOM failure" } else { "OK" };
+    let status = if building > 0 && cache.shards.lacks_room_for_index(&*index) { "OOM failure" } else { "OK" };
     let errors = vec![
         ("indexing failures", Part::Count(failures)),
         ("last indexing error", name(error)),
@@ -124,6 +110,47 @@ impl Part {
             }
         }
     }
+}
+
+/// The figures about structures that only Redis has are zero.
+fn statistics(index: &SearchIndex, totals: [usize; 7]) -> Vec<(&'static str, Part)> {
+    let [documents, terms, postings, vector_bytes, bytes, building, shards] = totals;
+    let megabytes = |bytes: usize| Part::Double(bytes as f64 / f64::from(1 << 20));
+    let zeros = |names: &'static str| names.split(' ').map(|name| (name, Part::Count(0)));
+    let (posting_bytes, cursor_count) = (postings * POSTING_BYTES, locked(&index.cursors).len());
+    let mut all = vec![
+        ("num_docs", Part::Count(documents)),
+        ("max_doc_id", Part::Count(index.last_serial.load(Relaxed) as usize)),
+        ("num_terms", Part::Count(terms)),
+        ("num_records", Part::Count(postings)),
+        ("inverted_sz_mb", megabytes(posting_bytes)),
+        ("vector_index_sz_mb", megabytes(vector_bytes)),
+    ];
+    all.extend(zeros("total_inverted_index_blocks offset_vectors_sz_mb"));
+    all.push(("doc_table_size_mb", megabytes(bytes - posting_bytes - vector_bytes)));
+    all.extend(zeros("sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb text_overhead_sz_mb"));
+    all.extend([
+        ("total_index_memory_sz_mb", megabytes(bytes)),
+        ("geoshapes_sz_mb", Part::Count(0)),
+        ("records_per_doc_avg", Part::Double(postings as f64 / documents.max(1) as f64)),
+        ("bytes_per_record_avg", Part::Double(POSTING_BYTES as f64)),
+    ]);
+    all.extend(zeros("offsets_per_term_avg offset_bits_per_record_avg"));
+    let collections = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms \
+                       gc_numeric_trees_missed gc_blocks_denied";
+    let cursors = ["global_idle", "global_total", "index_capacity", "index_total"].into_iter();
+    let cursors = cursors.zip([cursor_count, cursor_count, CURSORS_MAX, cursor_count].map(Part::Count));
+    all.extend([
+        ("hash_indexing_failures", Part::Count(index.failure_count.load(Relaxed) as usize)),
+        ("total_indexing_time", Part::Count(0)),
+        ("indexing", Part::Count(building.min(1))),
+        ("percent_indexed", Part::Double(1.0 - building as f64 / shards as f64)),
+        ("number_of_uses", Part::Count(index.queries().count as usize)),
+        ("cleaning", Part::Count(0)),
+        ("gc_stats", Part::Map(zeros(collections).collect())),
+        ("cursor_stats", Part::Map(cursors.collect())),
+    ]);
+    all
 }
 
 fn definition(index: &SearchIndex, schema: &Schema) -> Vec<(&'static str, Part)> {

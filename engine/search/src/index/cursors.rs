@@ -9,7 +9,7 @@ use crate::plan::CursorOptions;
 use crate::value::Row;
 
 /// Per index, as in Redis.
-const CURSORS_MAX: usize = 128;
+pub const CURSORS_MAX: usize = 128;
 
 pub struct Cursor {
     pub id: u64,

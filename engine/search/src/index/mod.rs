@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use interface::CommandError;
 use keyspace::{CoreSet, Coverage, Index, IndexPart, Items, QueryCounts, Shards};
 
-pub use self::cursors::{Cursor, Cursors};
+pub use self::cursors::{CURSORS_MAX, Cursor, Cursors};
 pub use self::execution::Execution;
 pub use self::part::Part;
 use crate::args::{Args, Result, require};

@@ -96,9 +96,11 @@ impl BuildWait {
     ///
     /// # Errors
     /// The build cannot end, or the command cannot wait.
-    pub fn again(&mut self, cache: &mut Cache, is_at_once: bool) -> Result<JobState> {
-        if cache.shards.lacks_room_for_index() {
-            return Err(CommandError::text("OOM the index cannot be built because used memory > 'maxmemory'."));
+    pub fn again(&mut self, cache: &mut Cache, index: &SearchIndex, is_at_once: bool) -> Result<JobState> {
+        if cache.shards.lacks_room_for_index(index) {
+            return Err(CommandError::text(
+                "OOM the index cannot be built, because it and its documents exceed 'maxmemory'",
+            ));
         } else if is_at_once {
             return Err(CommandError::text("TRYAGAIN the index is still being built, and this command cannot wait"));
         }
@@ -180,7 +182,7 @@ impl Run {
                     return Ok(Some(state));
                 }
                 let Some(relevance) = prepare(cache, &self.index, plan, self.is_at_once)? else {
-                    return wait.again(cache, self.is_at_once).map(Some);
+                    return wait.again(cache, &self.index, self.is_at_once).map(Some);
                 };
                 let ticket = (cache.now.unix_ms, cache.shards.core());
                 let execution = Arc::new(Execution::new(Arc::clone(plan), relevance, ticket, Arc::clone(&self.charge)));

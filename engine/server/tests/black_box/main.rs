@@ -62,6 +62,7 @@ mod replica;
 mod replica_link;
 mod rotation;
 mod scripts;
+mod search;
 mod sessions;
 mod settings;
 mod settings_sources;

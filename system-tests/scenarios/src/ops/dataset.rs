@@ -37,6 +37,11 @@ impl Key {
         Key { database: u8::MAX, name: "functions".into() }
     }
 
+    /// The pseudo-key of the names of the search indexes of database 0.
+    pub fn indexes() -> Key {
+        Key { database: 0, name: "search indexes".into() }
+    }
+
     /// True if a server may evict it.
     pub fn is_filler(&self) -> bool {
         self.name.starts_with(FILLER_PREFIX)

@@ -14,7 +14,7 @@ use super::{concurrent, objects};
 
 const PAGE: usize = 256;
 
-/// Reads all function libraries, and all keys but those of the origin and of the concurrent clients.
+/// Reads all function libraries and search indexes, and all keys but those of the origin and of the concurrent clients.
 pub fn dataset(node: &mut Node, scope: Scope) -> Outcome<Dataset> {
     let mut dataset = Dataset::new();
     for database in DATABASES {
@@ -29,7 +29,25 @@ pub fn dataset(node: &mut Node, scope: Scope) -> Outcome<Dataset> {
         let (name, code) = (library.field("library_name").text(), library.field("library_code").text());
         dataset.entry(Key::functions()).or_default().set(element(name), code);
     }
+    read_indexes(node, &mut dataset)?;
     Ok(dataset)
+}
+
+/// Adds the names of the search indexes, and checks that each finds exactly the keys of its type.
+fn read_indexes(node: &mut Node, dataset: &mut Dataset) -> Outcome {
+    node.call(&["SELECT", "0"])?;
+    // Redis and Valkey reply with an error.
+    for name in node.ask(&["FT._LIST"])?.items().iter().map(Reply::text) {
+        let reply = node.call(&["FT.SEARCH", name, "*", "NOCONTENT", "LIMIT", "0", "1000000"])?;
+        let found = BTreeSet::from_iter(reply.items().iter().skip(1).map(Reply::text));
+        let keys = dataset.keys().filter(|key| key.database == 0 && key.name.starts_with(&format!("{name}:")));
+        let expected = BTreeSet::from_iter(keys.map(|key| key.name.as_str()));
+        if found != expected {
+            return Err(node.refusal("FT.SEARCH", &format!("the index {name} has {found:?} instead of {expected:?}")));
+        }
+        dataset.entry(Key::indexes()).or_default().set(element(name), "");
+    }
+    Ok(())
 }
 
 /// The names of the filler keys that a node holds.

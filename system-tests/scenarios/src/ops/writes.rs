@@ -99,7 +99,7 @@ pub struct Writer {
     serial: u64,
     /// Only filler keys get a TTL, so that a `volatile-*` policy evicts no other key.
     has_filler: bool,
-    /// Documents and filters are written too.
+    /// Documents, filters and search indexes are written too.
     pub has_modules: bool,
     /// The text from which filler values are cut.
     padding: String,
@@ -123,6 +123,7 @@ impl Writer {
             4 => Some(self.increment(database, dataset)),
             5 => Some(self.several_keys(database)),
             6 if self.rng.random_ratio(1, 3) => Some(self.function()),
+            6 if self.has_modules => Some(self.index(dataset)),
             7 | 8 => dataset.contains_key(&key).then(|| self.whole_key(&key, kind)),
             9 | 10 => dataset.get(&key).and_then(|value| remove_first(&key, kind, value)),
             11..=13 => self.stream(database, dataset, product),
@@ -289,6 +290,17 @@ impl Writer {
         let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return '{text}' end)");
         let edits = vec![Edit::Set(Key::functions(), element(name), code.clone())];
         Write::command(0, &["FUNCTION", "LOAD", "REPLACE", &code], edits)
+    }
+
+    /// Creates or drops the index of all keys of a type. It is named like the type.
+    fn index(&mut self, dataset: &Dataset) -> Write {
+        let (name, on, path) = pick(&mut self.rng, &[("hash", "HASH", "absent"), (JSON, "JSON", "$.absent")]);
+        let (key, prefix) = (Key::indexes(), format!("{name}:"));
+        if self.rng.random_ratio(1, 4) && dataset.contains_key(&key) {
+            return Write::command(0, &["FT._DROPINDEXIFX", name], vec![Edit::Unset(key, element(name))]);
+        }
+        let words = ["FT._CREATEIFNX", name, "ON", on, "PREFIX", "1", &prefix, "SCHEMA", path, "TAG"];
+        Write::command(0, &words, vec![Edit::Set(key, element(name), String::new())])
     }
 
     /// A write to an existing key of any type.
