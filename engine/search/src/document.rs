@@ -6,7 +6,7 @@
 //! ```text
 //! TAG       the tag
 //! NUMERIC   eight bytes
-//! TEXT      the term; another chunk has its stem, or is empty if that is the term itself. None until a query needs them
+//! TEXT      the term, and a chunk with its stem if that differs. There are none until a query needs them
 //! VECTOR    four bytes for its row in the table of codes. For JSON, the vector follows in binary form
 //! ```
 

@@ -1,4 +1,4 @@
-//! The bound on the memory that the results of an index's queries take together.
+//! The bound on the memory that the results of all queries take together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -7,14 +7,14 @@ use interface::CommandError;
 
 use crate::args::Result;
 
-/// The queries and cursors of an index may take `maxmemory` divided by this, and at least `SHARED_BYTES_MIN`.
+/// All queries and cursors may take `maxmemory` divided by this, and at least `SHARED_BYTES_MIN`.
 const MEMORY_DIVISOR: u64 = 16;
 const SHARED_BYTES_MIN: usize = 8 << 20;
 /// A query may always take this much, so that large ones do not make small ones fail.
 const OWN_BYTES: usize = 256 * 1024;
 
 const EXCEEDED: CommandError = CommandError::text(
-    "OOM the results of the queries on this index exceed 1/16 of 'maxmemory'; narrow the query, or lower its LIMIT",
+    "OOM the results of the running queries exceed 1/16 of 'maxmemory'; narrow the query, or lower its LIMIT",
 );
 
 /// The memory of one query. All cores add to it.
@@ -26,8 +26,9 @@ pub struct Charge {
 }
 
 impl Charge {
-    pub fn new(shared_bytes: &Arc<AtomicUsize>, maxmemory: u64) -> Charge {
-        let shared_bytes_max = SHARED_BYTES_MIN.max((maxmemory / MEMORY_DIVISOR) as usize);
+    /// `shared_bytes` counts the queries of its index, and `other_bytes` is what those of the others have now.
+    pub fn new(shared_bytes: &Arc<AtomicUsize>, other_bytes: usize, maxmemory: u64) -> Charge {
+        let shared_bytes_max = SHARED_BYTES_MIN.max((maxmemory / MEMORY_DIVISOR) as usize).saturating_sub(other_bytes);
         Charge { bytes: AtomicUsize::new(0), shared_bytes: Arc::clone(shared_bytes), shared_bytes_max }
     }
 

@@ -6,8 +6,9 @@ use frostem::{Algorithm, Stemmer};
 use interface::text::glob::{self, Case};
 
 /// Redis's default stop words.
-pub const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the their then there these they this \
-     to was will with";
+pub const STOP_WORDS: &str = "\
+    a an and are as at be but by for if in into is it no not of on or such that the their then there these they \
+    this to was will with";
 
 /// Longer terms are not stemmed.
 const STEMMED_BYTES_MAX: usize = 64;

@@ -1,4 +1,5 @@
 //! The dot products of a query with rows of codes, using the widest instructions that the CPU has.
+#![allow(unsafe_code)]
 
 /// The width of a row is a multiple of this.
 pub const LANES: usize = 32;

@@ -1,7 +1,7 @@
 //! pinion-vectors: exact search for the nearest vectors, at a quarter of the cost of reading them all.
 //!
-//! A `Table` keeps one byte per dimension of each vector, and the length of the rounding error. That gives a lower
-//! bound on its distance from a query. The caller computes the true distance only if the bound cannot exclude it.
+//! A `Table` keeps one byte per dimension of each vector, and the length of the rounding error. That gives bounds
+//! on its distance from a query. The caller computes the true distance only if they cannot exclude it.
 //!
 //! ```text
 //! table      the codes of vectors, and the scan
@@ -10,10 +10,9 @@
 //! kernels    integer dot products
 //! ```
 //!
-//! Invariant: no bound exceeds the distance that `Probe::distance` returns. A test checks this on random vectors.
+//! Invariant: the distance that `Probe::distance` returns is within its bounds. A test checks this on random vectors.
 #![deny(unsafe_code)]
 
-#[allow(unsafe_code, reason = "it calls SIMD instructions after checking that the CPU has them")]
 mod kernels;
 mod probe;
 mod space;

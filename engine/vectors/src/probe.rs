@@ -1,4 +1,4 @@
-//! A query vector: its true distance from a vector, and a lower bound on that from the vector's codes.
+//! A query vector: its true distance from a vector, and bounds on that from the vector's codes.
 //!
 //! With `q = d + f` and `x = c + e`, where `d` and `c` are the rounded vectors, `q·x = d·c + f·c + q·e`. By the
 //! Cauchy-Schwarz inequality, the last two terms are at most `|f|(|x| + |e|) + |q||e|`. The same inequality bounds the
@@ -6,7 +6,7 @@
 
 use crate::space::{self, Element, Metric, Space};
 
-/// Bounds are lowered by this share, which covers the rounding of distances to `f32`.
+/// Bounds are widened by this share, which covers the rounding of distances to `f32`.
 const SLACK: f64 = 1e-6;
 
 /// A vector to search for.
@@ -45,6 +45,11 @@ impl Probe {
         Some(Probe { space, vector, codes, scale, error, length, tail_length })
     }
 
+    /// The number of its elements.
+    pub fn dimensions(&self) -> usize {
+        self.space.dimensions
+    }
+
     /// The distance from a vector, with the precision of `f32` unless the elements have more. `None` if
     /// `Space::decode` refuses the bytes.
     pub fn distance(&self, bytes: &[u8]) -> Option<f64> {
@@ -58,19 +63,26 @@ impl Probe {
         }))
     }
 
-    /// True if a vector is certainly farther away than `radius`. `dot` is the product of the codes, of all dimensions
+    /// The least and the greatest distance that a vector can have. `dot` is the product of the codes, of all dimensions
     /// or only of the first quarter.
     #[inline]
-    pub(crate) fn excludes(&self, summary: &Summary, (dot, is_whole): (i32, bool), radius: f64) -> bool {
+    pub(crate) fn bounds(&self, summary: &Summary, dot: i32, is_whole: bool) -> [f64; 2] {
         let [scale, error, length] = [summary.scale, summary.error, summary.length].map(f64::from);
         let unread = if is_whole { 0.0 } else { self.tail_length * f64::from(summary.tail_length) };
-        let most = f64::from(dot) * scale * self.scale + self.error * (length + error) + self.length * error + unread;
-        let least = match self.space.metric {
-            Metric::Cosine | Metric::InnerProduct => 1.0 - most - SLACK * (1.0 + self.length * length),
-            Metric::L2 => (self.length * self.length + length * length) * (1.0 - SLACK) - 2.0 * most,
+        let (dot, dot_error) =
+            (f64::from(dot) * scale * self.scale, self.error * (length + error) + self.length * error + unread);
+        let (distance, margin) = match self.space.metric {
+            Metric::Cosine | Metric::InnerProduct => (1.0 - dot, dot_error + SLACK * (1.0 + self.length * length)),
+            Metric::L2 => {
+                let squares = self.length * self.length + length * length;
+                (squares - 2.0 * dot, 2.0 * dot_error + SLACK * squares + f64::from(f32::MIN_POSITIVE))
+            }
         };
-        // The subtraction covers numbers too small for `f32`. After an overflow, the comparison is false.
-        least - f64::from(f32::MIN_POSITIVE) > radius && least < f64::from(f32::MAX)
+        // Nothing is known about a distance that may overflow, nor after a NaN.
+        match distance.abs() + margin < f64::from(f32::MAX) {
+            true => [distance - margin, distance + margin],
+            false => [f64::NEG_INFINITY, f64::INFINITY],
+        }
     }
 }
 

@@ -82,8 +82,8 @@ impl Space {
         self.dimensions * self.element.bytes()
     }
 
-    /// The elements of a vector, scaled to length 1 for `Metric::Cosine`. `None` if it has the wrong size, or its length
-    /// is not a finite number.
+    /// The elements of a vector, scaled to length 1 for `Metric::Cosine`. `None` if it has the wrong size, or its
+    /// length is not a finite number.
     pub fn decode(self, bytes: &[u8]) -> Option<Vec<f64>> {
         let mut vector = (bytes.len() == self.vector_bytes()).then(|| self.element.decode(bytes))?;
         let length = Some(dot(&vector, &vector).sqrt()).filter(|it| it.is_finite())?;

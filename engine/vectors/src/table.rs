@@ -10,6 +10,8 @@ use crate::space::{self, Space};
 /// A page has about this many bytes of codes, and at most `PAGE_ROWS_MAX` rows.
 const PAGE_BYTES: usize = 48 * 1024;
 const PAGE_ROWS_MAX: usize = 128;
+/// So many rows of a page show whether testing the first quarter of the dimensions pays.
+const SAMPLED_ROWS: usize = 8;
 /// Scanning this many codes is one unit of work, of 10 to 50 ns.
 const CODES_PER_WORK: usize = 512;
 
@@ -96,10 +98,13 @@ impl Table {
         let (head, tail) = probe.codes.split_at(self.widths[0]);
         let (mut heads, mut tails, mut left) = ([0; PAGE_ROWS_MAX], [0; PAGE_ROWS_MAX], [0u8; PAGE_ROWS_MAX]);
         kernels::dots(head, &codes[0], &mut heads[..rows.len()]);
+        let is_left = |at: usize| probe.bounds(&rows[at].0, heads[at], false)[0] <= radius;
+        // Unless the radius is small, the first quarter excludes next to nothing.
+        let skips_test = (0..rows.len().min(SAMPLED_ROWS)).all(is_left);
         let mut left_count = 0;
-        for (at, ((summary, _), dot)) in rows.iter().zip(heads).enumerate() {
+        for at in 0..rows.len() {
             left[left_count % PAGE_ROWS_MAX] = at as u8;
-            left_count += usize::from(!probe.excludes(summary, (dot, false), radius));
+            left_count += usize::from(skips_test || is_left(at));
         }
         let reads_all = left_count > rows.len() / 2;
         if reads_all {
@@ -109,23 +114,24 @@ impl Table {
             if !reads_all {
                 kernels::dots(tail, &codes[1][at * tail.len()..][..tail.len()], &mut tails[at..=at]);
             }
-            if !probe.excludes(&rows[at].0, (heads[at] + tails[at], true), radius) {
+            if probe.bounds(&rows[at].0, heads[at] + tails[at], true)[0] <= radius {
                 owners.push(rows[at].1);
             }
         }
         rows.len() / 4 + (codes[0].len() + left_count * tail.len()) / CODES_PER_WORK + 1
     }
 
-    /// True if a row is certainly farther away than `radius`.
-    pub fn excludes(&self, row: u32, probe: &Probe, radius: f64) -> bool {
+    /// The least and the greatest distance that a row can have; `None` if it is certainly farther away than `radius`.
+    pub fn bounds(&self, row: u32, probe: &Probe, radius: f64) -> Option<[f64; 2]> {
         let ((page, at), (head, tail)) = (self.locate(row), probe.codes.split_at(self.widths[0]));
         let (page, mut sum) = (&self.pages[page], 0);
-        [head, tail].into_iter().enumerate().any(|(part, query)| {
+        let mut read = |part: usize, query: &[i16]| {
             let mut dot = [0];
             kernels::dots(query, &page.codes[part][at * query.len()..][..query.len()], &mut dot);
             sum += dot[0];
-            probe.excludes(&page.rows[at].0, (sum, part == 1), radius)
-        })
+            Some(probe.bounds(&page.rows[at].0, sum, part == 1)).filter(|[least, _]| *least <= radius)
+        };
+        read(0, head).and_then(|_| read(1, tail))
     }
 
     /// Frees its last page. Returns false if it had none.
@@ -206,7 +212,8 @@ mod tests {
                 let (radius, mut owners) = (probe.distance(bytes).unwrap(), Vec::new());
                 table.scan(row / table.page_rows, &probe, radius, &mut owners);
                 assert!(
-                    owners.contains(owner) && !table.excludes(row as u32, &probe, radius),
+                    owners.contains(owner)
+                        && table.bounds(row as u32, &probe, radius).is_some_and(|[_, most]| most >= radius),
                     "seed {seed}, row {row}"
                 );
             }

@@ -16,7 +16,7 @@ impl Cache {
     /// The current statistics of this core.
     pub fn report(&self) -> Report {
         let (statistics, expiry_lag) = (&self.statistics, self.shards.expiry_lag());
-        let departures = self.shards.removal_counts();
+        let (departures, observers) = (self.shards.removal_counts(), &self.shards.observers);
         // Merged reports take what is process-wide from the first core. The others skip it, because it takes locks.
         let is_first = self.shards.core().index() == 0;
         let (memcache_hits, memcache_misses) = self.memcache.reads();
@@ -36,12 +36,9 @@ impl Cache {
             waiting_clients,
             wait_max_us,
             blocked_clients_with_timeout: self.blocked.deadline_count() as u64,
-            blocking_keys: self.shards.observers.blocking_keys(|_| true) as u64,
+            blocking_keys: observers.blocking_keys(|_| true) as u64,
             // Only XREADGROUP is unblocked when its key is deleted.
-            blocking_keys_on_nokey: self
-                .shards
-                .observers
-                .blocking_keys(|waiter| blocking::is_blocked_in(waiter, Command::XREADGROUP))
+            blocking_keys_on_nokey: observers.blocking_keys(|it| blocking::is_blocked_in(it, Command::XREADGROUP))
                 as u64,
             accounts: self.accounts.own,
             account_bounds: self.accounts.bounds,

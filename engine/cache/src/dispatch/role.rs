@@ -122,7 +122,7 @@ impl Cache {
         let all = self.shards.held_cores();
         self.shards.map_cores(all, |shards| shards.key_count()).iter().any(|count| *count > 0)
             || !self.scripts.script_cache.libraries().is_empty()
-            || self.shards.index_count() > 0
+            || self.shards.all_indexes().len() > 0
     }
 
     /// Marks a client as the primary's connection. Each core may have one, but only that of the first is listed.

@@ -48,6 +48,10 @@ fn state(rig: &mut Rig) -> [String; 2] {
     ["DEBUG DIGEST-VALUE a b copy", "PEXPIRETIME a"].map(|command| rig.run(command))
 }
 
+fn modules_with_types() -> impl Iterator<Item = &'static Module> {
+    interface::modules().iter().copied().filter(|module| !module.types.is_empty())
+}
+
 fn debugging() -> Rig {
     Rig::with(&[("enable-debug-command", "yes")])
 }
@@ -105,7 +109,7 @@ fn every_command_acts_alike_on_other_cores_on_the_ssd_and_in_transactions() {
 
 #[test]
 fn a_value_of_any_size_is_copied_restored_and_propagated_whole() {
-    for (module, size) in interface::modules().iter().flat_map(|module| SIZES.map(|size| (module, size))) {
+    for (module, size) in modules_with_types().flat_map(|module| SIZES.map(|size| (module, size))) {
         let [mut primary, mut replica] = [(); 2].map(|()| debugging().alone());
         primary.cache().shards.begin_journal();
         create(&mut primary, module, size);
@@ -127,7 +131,7 @@ fn a_value_of_any_size_is_copied_restored_and_propagated_whole() {
 
 #[test]
 fn an_unknown_encoding_is_refused_by_name() {
-    for module in interface::modules() {
+    for module in modules_with_types() {
         let mut rig = Rig::new().alone();
         create(&mut rig, module, SIZES[0]);
         let mut payload = cache::rdb::strip_footer(&rig.bulk("DUMP a")).unwrap().to_vec();
@@ -141,7 +145,7 @@ fn an_unknown_encoding_is_refused_by_name() {
 
 #[test]
 fn no_command_changes_a_value_of_another_type() {
-    for module in interface::modules() {
+    for module in modules_with_types() {
         let mut rig = debugging().alone();
         rig.check(&[("SET a text", "+OK"), ("HSET b field value", ":1")]);
         let before = state(&mut rig);

@@ -69,37 +69,46 @@ impl Shards {
         self.observers.indexes.list.iter().filter(move |it| it.keyspace == keyspace).map(|it| &it.index)
     }
 
-    /// The number of indexes in all keyspaces.
-    pub fn index_count(&self) -> usize {
-        self.observers.indexes.list.len()
+    /// The indexes of all keyspaces.
+    pub fn all_indexes(&self) -> impl ExactSizeIterator<Item = &dyn Index> {
+        self.observers.indexes.list.iter().map(|it| &*it.index)
     }
 
     /// Adds an index on all held cores, in place of any with its name. `step_indexes` builds it.
     pub fn add_index(&mut self, keyspace: Keyspace, index: &Arc<dyn Index>) {
-        self.for_each_held(|shards| {
-            let new_shard = |shard: &super::Shard| {
-                let (mut part, wants_walk) = (Arc::clone(index).new_part(), !shards.observers.tiers.is_empty());
-                let cursor = (shard.store.len(keyspace) > 0).then_some(0);
-                let build = (cursor.is_some() || wants_walk).then(|| Build { cursor, wants_walk, ..Build::default() });
-                if build.is_none() {
-                    part.end_build();
-                }
-                ShardIndex { part, build: build.map(Box::new) }
-            };
-            let (parts, coverage) = (shards.shards.iter().map(new_shard).collect(), index.coverage().clone());
-            let indexes = &mut shards.observers.indexes;
-            indexes.retire(|it| it.keyspace == keyspace && it.index.name() == index.name());
-            indexes.decompressor.dictionaries = shards.decompressor.dictionaries.clone();
-            indexes.list.push(Installed {
-                keyspace,
-                index: Arc::clone(index),
-                coverage,
-                shards: parts,
-                ssd_bytes: 0,
-                has_work: true,
-            });
-            shards.recount_indexes();
+        self.for_each_held(|shards| shards.add_own_index(keyspace, index));
+    }
+
+    fn add_own_index(&mut self, keyspace: Keyspace, index: &Arc<dyn Index>) {
+        let new_shard = |shard: &super::Shard| {
+            let (mut part, wants_walk) = (Arc::clone(index).new_part(), !self.observers.tiers.is_empty());
+            let cursor = (shard.store.len(keyspace) > 0).then_some(0);
+            let build = (cursor.is_some() || wants_walk).then(|| Build { cursor, wants_walk, ..Build::default() });
+            if build.is_none() {
+                part.end_build();
+            }
+            ShardIndex { part, build: build.map(Box::new) }
+        };
+        let (parts, coverage) = (self.shards.iter().map(new_shard).collect(), index.coverage().clone());
+        let indexes = &mut self.observers.indexes;
+        indexes.retire(|it| it.keyspace == keyspace && it.index.name() == index.name());
+        indexes.decompressor.dictionaries = self.decompressor.dictionaries.clone();
+        indexes.list.push(Installed {
+            keyspace,
+            index: Arc::clone(index),
+            coverage,
+            shards: parts,
+            ssd_bytes: 0,
+            has_work: true,
         });
+        self.recount_indexes();
+    }
+
+    /// Runs a flush of this core's keys that keeps the definitions of their indexes.
+    pub(super) fn keeping_indexes(&mut self, keyspace: Keyspace, flush: impl FnOnce(&mut Shards)) {
+        let indexes = Vec::from_iter(self.indexes(keyspace).cloned());
+        flush(self);
+        indexes.iter().for_each(|index| self.add_own_index(keyspace, index));
     }
 
     /// Drops an index on all held cores.
@@ -302,6 +311,13 @@ impl Shards {
         self.memory.charge_secondary_indexes(self.observers.indexes.held_bytes as u64);
     }
 
+    /// Like `make_room`, for a write that may also have made the indexes grow.
+    #[inline]
+    pub(super) fn make_room_with_indexes(&mut self, written_bytes: usize) {
+        let grown_bytes = std::mem::take(&mut self.observers.indexes.grown_bytes);
+        self.make_room(written_bytes + grown_bytes);
+    }
+
     pub(super) fn recount_indexes(&mut self) {
         self.observers.indexes.recount();
         self.observers.recount();
@@ -362,9 +378,8 @@ impl Shards {
         }
         self.charge_indexes();
         self.refresh_compression();
-        let grown_bytes = std::mem::take(&mut self.observers.indexes.grown_bytes);
         if !self.are_writes_paused {
-            self.make_room(grown_bytes);
+            self.make_room_with_indexes(0);
         }
         has_advanced
     }
@@ -391,7 +406,7 @@ impl Shards {
             }
         }
         indexes.held_bytes = indexes.held_bytes + part.held_bytes() - before_bytes;
-        indexes.grown_bytes += part.held_bytes().saturating_sub(before_bytes);
+        indexes.grown_bytes = part.held_bytes().saturating_sub(before_bytes);
         true
     }
 
@@ -405,7 +420,13 @@ impl Shards {
         }
         let (keyspace, count) = (self.observers.indexes.list[at].keyspace, build.awaited.len());
         let mut next = build.awaited.split_off(count.saturating_sub(AWAITED_MAX));
-        next.retain(|key| self.fetch(&self.key_of(keyspace, key), false));
+        next.retain(|key| {
+            let key = self.key_of(keyspace, key);
+            let is_reading = self.fetch(&key, false);
+            // It counts as used, or else the next arrivals would evict it before anything that can go to the SSD.
+            self.get(&key);
+            is_reading
+        });
         build.awaited.append(&mut next);
         build.awaited.len() < count
     }

@@ -58,6 +58,7 @@ pub use self::indexes::IndexReport;
 pub use self::largest::LargeKey;
 use self::owners::Owner;
 pub use self::owners::{MoveError, ShardStats, initial_owner};
+pub use self::room::RemovalCounts;
 pub use self::sampling::INDEX_BYTES_PER_ITEM;
 use self::shard::Shard;
 pub use self::slots::LargeExport;
@@ -184,19 +185,6 @@ pub enum Busy {
     Refused,
 }
 
-/// Counts of expirations and evictions.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RemovalCounts {
-    /// Expired items.
-    pub expired: u64,
-    /// Evicted items.
-    pub evicted: u64,
-    /// Expired elements of collections.
-    pub elements: u64,
-    /// A list, stream or sorted set was evicted, and not kept on the SSD.
-    pub has_lost_queue: bool,
-}
-
 impl Shards {
     /// Creates the empty shards of `core`, one of `core_count`. `count` is the number of shards on all cores.
     pub fn new(
@@ -290,9 +278,10 @@ impl Shards {
     /// Runs the delayed flush if it is due. It also removes items stored after it was requested.
     fn flush_if_due(&mut self) {
         if self.flush_at_ms.is_some_and(|at_ms| at_ms <= self.now_ms) {
-            // Each core flushes on its own clock.
+            // Each core flushes on its own clock. Replicas get only the removals of the keys, so the indexes stay.
             self.journal_own_flush(DELAYED_FLUSH_DATABASE);
-            self.clear_own(DELAYED_FLUSH_DATABASE, &EventSource::default(), 0);
+            let keyspace = self.databases[DELAYED_FLUSH_DATABASE];
+            self.keeping_indexes(keyspace, |it| it.clear_own(DELAYED_FLUSH_DATABASE, &EventSource::default(), 0));
             self.set_own_flush_at_ms(None);
         }
     }
@@ -521,9 +510,7 @@ impl Shards {
             | Change::Remove { .. }
             | Change::Release { .. } => return,
         };
-        let holder = self.holder_mut(key.place.slot);
-        let indexed_bytes = std::mem::take(&mut holder.observers.indexes.grown_bytes);
-        holder.make_room(RECORD_BYTES + key.bytes.len() + value_bytes + indexed_bytes);
+        self.holder_mut(key.place.slot).make_room_with_indexes(RECORD_BYTES + key.bytes.len() + value_bytes);
     }
 
     /// Applies a change, without pinning its key or evicting afterwards.

@@ -10,7 +10,7 @@
 use item::Key;
 use l1::{Cause, Growth, NoRoom, RemovedItem, Stored};
 
-use super::{Busy, RemovalCounts, Shard, Shards};
+use super::{Busy, Shard, Shards};
 use crate::changes::Observers;
 use crate::cores::{CoreId, CoreSet};
 use crate::route::{DATABASE_COUNT, Routing};
@@ -205,6 +205,19 @@ fn note_removed(
         observers.on_removed(shard, removed, layout, now_ms);
     }
     counts.has_lost_queue |= is_queue && admitted(observers) == admitted_before;
+}
+
+/// Counts of expirations and evictions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RemovalCounts {
+    /// Expired items.
+    pub expired: u64,
+    /// Evicted items.
+    pub evicted: u64,
+    /// Expired elements of collections.
+    pub elements: u64,
+    /// A list, stream or sorted set was evicted, and not kept on the SSD.
+    pub has_lost_queue: bool,
 }
 
 impl RemovalCounts {

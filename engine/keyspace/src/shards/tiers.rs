@@ -341,8 +341,7 @@ impl Shards {
         if self.has_bans || !put.fields.block.bytes().is_empty() {
             self.note_arrival(shard, key);
         }
-        let indexed_bytes = std::mem::take(&mut self.observers.indexes.grown_bytes);
-        self.make_room(written_bytes + indexed_bytes);
+        self.make_room_with_indexes(written_bytes);
         result.is_ok()
     }
 

@@ -22,7 +22,7 @@ pub const CREATE: Spec = Spec {
     name: "ft.create",
     arity: -5,
     syntax: "index/string [ON <data-type: HASH | JSON>] [PREFIX count prefix [prefix ...]] [SCORE score] \
-             [STOPWORDS count word [word ...]] SCHEMA field [field ...]",
+             [STOPWORDS count word [word ...]] SCHEMA field definition [definition ...]",
     flags: WRITE.flags | flag::DENYOOM,
     summary: "Creates an index over the hashes or JSON documents with a key prefix.",
     ..WRITE
@@ -40,7 +40,9 @@ pub fn create(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Resu
         return if call.is(&CREATE) { fail("Index already exists".into()) } else { Ok(reply.ok()) };
     }
     check_name(words[1])?;
-    require(cache.shards.index_count() < INDEXES_MAX, || format!("ERR a server has at most {INDEXES_MAX} indexes"))?;
+    require(cache.shards.all_indexes().len() < INDEXES_MAX, || {
+        format!("ERR a server has at most {INDEXES_MAX} indexes")
+    })?;
     let index: Arc<dyn Index> = Arc::new(SearchIndex::new(words[1], Args(&words[2..]))?);
     cache.check_prefixes(call, &index.coverage().prefixes, false)?;
     propagate(cache, call, &CREATE_IF_NEW, &words[1..]);
@@ -52,8 +54,8 @@ pub fn create(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Resu
 
 pub const ALTER: Spec = Spec {
     name: "ft.alter",
-    arity: -5,
-    syntax: "index/string SCHEMA ADD field [field ...]",
+    arity: -6,
+    syntax: "index/string SCHEMA ADD field definition [definition ...]",
     summary: "Adds fields to an index.",
     ..CREATE
 };

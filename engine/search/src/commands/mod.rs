@@ -1,8 +1,8 @@
 //! The `FT.*` commands. Each borrows all shards, so no index changes while it looks at one.
 
 mod define;
+mod describe;
 mod drop;
-mod info;
 mod search;
 
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub const COMMANDS: &[CoreCommand] = cache::core_commands! {
     drop::{DROP_INDEX_IF_EXISTS, drop_index};
     drop::{DROP, drop_index};
     drop::{DROP_IF_EXISTS, drop_index};
-    info::{INFO, info};
-    info::{LIST, list};
+    describe::{INFO, info};
+    describe::{LIST, list};
     search::{SEARCH, search};
     search::{AGGREGATE, search};
     search::{CURSOR, cursor};

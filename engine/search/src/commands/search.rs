@@ -16,7 +16,8 @@ pub const SEARCH: Spec = Spec {
     arity: -3,
     syntax: "index/string query [NOCONTENT] [VERBATIM] [NOSTOPWORDS] [WITHSCORES] [WITHSORTKEYS] \
              [RETURN count field [field ...]] [SORTBY sort-field [order: ASC | DESC]] [LIMIT offset num/integer] \
-             [SCORER scorer] [TIMEOUT timeout] [PARAMS nargs/integer name value [name value ...]] [DIALECT dialect/integer]",
+             [SCORER scorer] [TIMEOUT timeout] \
+             [PARAMS nargs/integer name value [name value ...]] [DIALECT dialect/integer]",
     flags: READ.flags | flag::EXPENSIVE,
     summary: "Returns the documents that match a query.",
     complexity: "O(N) where N is the number of documents that the most selective condition leaves",
@@ -26,7 +27,8 @@ pub const SEARCH: Spec = Spec {
 pub const AGGREGATE: Spec = Spec {
     name: "ft.aggregate",
     syntax: "index/string query [VERBATIM] [ADDSCORES] [LOAD count field [field ...]] [step [step ...]] \
-             [WITHCURSOR] [TIMEOUT timeout] [PARAMS nargs/integer name value [name value ...]] [DIALECT dialect/integer]",
+             [WITHCURSOR] [TIMEOUT timeout] \
+             [PARAMS nargs/integer name value [name value ...]] [DIALECT dialect/integer]",
     summary: "Groups, sorts and transforms the documents that match a query.",
     ..SEARCH
 };

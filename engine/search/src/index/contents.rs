@@ -1,6 +1,6 @@
 //! The documents of an index in one shard, with their postings and vector codes.
 //!
-//! Invariant: the postings, the frequencies and the rows of the tables are exactly those that the documents' data gives.
+//! Invariant: the postings, the frequencies and the rows of the tables are exactly those of the documents' data.
 //! A removal therefore leaves nothing behind.
 
 use std::collections::BTreeMap;

@@ -4,9 +4,9 @@
 //! that finds the map locked keeps its documents for its next try, and waits only to save a document that is changing.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use interface::CommandError;
@@ -15,7 +15,7 @@ use keyspace::CoreId;
 use super::locked;
 use crate::memory::Charge;
 use crate::plan::Plan;
-use crate::query::Relevance;
+use crate::query::{Relevance, postings};
 use crate::value::{Fields, Row, Value};
 
 /// The memory of a row in the map besides its own, in nodes that are about half full.
@@ -35,6 +35,10 @@ pub struct Execution {
     rows: Mutex<BTreeMap<Rank, Row>>,
     /// The values of the documents that may be in the result and have changed since, by their serials.
     saved: Mutex<BTreeMap<u64, Fields>>,
+    /// For KNN: the smallest upper bounds on the distances of matching documents, at most one for each that is wanted.
+    bounds: Mutex<BinaryHeap<(u64, u64)>>,
+    /// The bits of the greatest of them, once there are enough.
+    radius: AtomicU64,
     error: OnceLock<CommandError>,
     has_ended: AtomicBool,
 }
@@ -59,6 +63,8 @@ impl Execution {
             unfinished_scans: AtomicUsize::new(0),
             rows: Mutex::default(),
             saved: Mutex::default(),
+            bounds: Mutex::default(),
+            radius: AtomicU64::new(f64::INFINITY.to_bits()),
             error: OnceLock::new(),
             has_ended: AtomicBool::new(false),
         }
@@ -94,6 +100,25 @@ impl Execution {
             }
         }
         *cutoff = rows.last_key_value().filter(|_| rows.len() == self.plan.kept_count()).map(|(rank, _)| rank.clone());
+    }
+
+    /// For KNN: a distance within which enough documents are known to match.
+    pub fn radius(&self) -> f64 {
+        f64::from_bits(self.radius.load(Relaxed))
+    }
+
+    /// Records that a further matching document is at most this far away, unless another core is doing the same.
+    pub fn add_bound(&self, distance: f64) {
+        let Some(mut bounds) = (distance < self.radius()).then(|| self.bounds.try_lock().ok()).flatten() else {
+            return;
+        };
+        bounds.push((postings::key_of_number(distance), distance.to_bits()));
+        if bounds.len() > self.plan.kept_count() {
+            bounds.pop();
+        }
+        if let Some((_, bits)) = bounds.peek().filter(|_| bounds.len() == self.plan.kept_count()) {
+            self.radius.store(*bits, Relaxed);
+        }
     }
 
     /// Takes the rows in their order. They stay charged with their own memory.

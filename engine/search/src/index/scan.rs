@@ -21,13 +21,16 @@ use crate::document::Document;
 use crate::pipeline::SCORE;
 use crate::plan::{Order, Plan};
 use crate::query::postings::Posting;
-use crate::query::{Access, Candidate};
+use crate::query::{Access, Candidate, Nearest};
 use crate::schema::Kind;
 use crate::text;
 use crate::value::{Fields, Row, Value};
 
 /// One turn of an access finds at most this many documents, or scans one page of vectors.
 const TURN_DOCUMENTS: usize = 16;
+
+/// A KNN query for at most this many documents defers as many per shard.
+const DEFERRED_MAX: usize = 512;
 
 const UNREADABLE: CommandError = CommandError::text("ERR a document could not be decompressed");
 
@@ -40,6 +43,8 @@ pub struct Scan {
     positions: Vec<Position>,
     /// Documents that an access has found, and that have yet to be judged.
     candidates: Vec<u32>,
+    /// For KNN: matching documents, whose vectors are read only if the scan finds none that are certainly nearer.
+    deferred: Vec<u32>,
     /// Documents that have yet to be merged into the result.
     found: Vec<(Rank, Row)>,
     cutoff: Option<Rank>,
@@ -75,6 +80,7 @@ impl Scan {
             visited: vec![0; id_bound.div_ceil(64)],
             positions: plan.accesses.iter().map(|it| Position { count: start(it), ..Position::default() }).collect(),
             candidates: Vec::new(),
+            deferred: Vec::new(),
             found: Vec::new(),
             cutoff: None,
             unread: BTreeSet::new(),
@@ -97,19 +103,24 @@ impl Scan {
         execution.merge(&mut self.found, &mut self.cutoff);
         while work < work_max && !execution.has_failed() {
             let spent = if let Some(id) = self.candidates.pop() {
-                self.judge(id, contents, items)
+                self.visit(id, contents, items)
             } else if let Some(at) = (0..self.positions.len()).min_by_key(|at| self.positions[*at].spent_work) {
                 turn = at;
                 self.advance(at, &execution.plan, contents)
+            } else if let Some(id) = self.deferred.pop() {
+                self.judge(id, contents, items)
             } else {
                 break;
             };
             work += spent;
             self.positions.get_mut(turn).into_iter().for_each(|position| position.spent_work += spent);
         }
-        let is_complete = self.positions.is_empty() && self.candidates.is_empty() && self.found.is_empty();
+        let is_complete = self.positions.is_empty()
+            && self.candidates.is_empty()
+            && self.deferred.is_empty()
+            && self.found.is_empty();
         if is_complete || execution.has_failed() {
-            (self.is_finished, self.visited) = (true, Vec::new());
+            (self.is_finished, self.visited, self.deferred) = (true, Vec::new(), Vec::new());
             execution.finish_scan(self.match_count);
         }
         work + LOOKUP_WORK
@@ -123,7 +134,9 @@ impl Scan {
 
     /// Judges a document that is about to change or go, and saves its values if they may be returned.
     pub fn before_change(&mut self, id: u32, contents: &Contents, items: &Items<'_>) {
-        self.judge(id, contents, items);
+        if self.mark_visited(id) || self.deferred.extract_if(.., |other| *other == id).count() > 0 {
+            self.judge(id, contents, items);
+        }
         if let Some(document) = contents.documents.get(id).filter(|_| self.unread.remove(&id)) {
             let (work, mut fields) = (Cell::new(0), Fields::default());
             match load(&self.candidate(document, contents, items, &work), &self.execution.plan, &mut fields) {
@@ -175,7 +188,10 @@ impl Scan {
 
     /// The distance that a document must not exceed to be among the nearest.
     fn radius(&self) -> f64 {
-        if let Some(Rank { value: Value::Number(distance), .. }) = self.cutoff { distance } else { f64::INFINITY }
+        match self.cutoff {
+            Some(Rank { value: Value::Number(distance), .. }) => distance.min(self.execution.radius()),
+            _ => self.execution.radius(),
+        }
     }
 
     fn candidate<'a>(
@@ -190,9 +206,26 @@ impl Scan {
         Candidate { document, query, schema, relevance, tables, items, now_ms: *now_ms, distances, work }
     }
 
+    /// Judges or defers a document, unless it has been visited. Returns the work.
+    fn visit(&mut self, id: u32, contents: &Contents, items: &Items<'_>) -> usize {
+        let Some(document) = contents.documents.get(id).filter(|_| self.mark_visited(id)) else { return 1 };
+        let query = &self.execution.plan.query;
+        let may_defer = |nearest: &&Nearest| nearest.count <= DEFERRED_MAX && self.deferred.len() < DEFERRED_MAX;
+        let Some(nearest) = query.nearest.as_ref().filter(may_defer) else { return self.judge(id, contents, items) };
+        let work = Cell::new(1);
+        let candidate = self.candidate(document, contents, items, &work);
+        let bounds =
+            candidate.score(&query.root).and_then(|_| candidate.distance_bounds(nearest.vector, self.radius()));
+        if let Some([_, greatest]) = bounds.filter(|_| candidate.exists(self.ban_count)) {
+            self.execution.add_bound(greatest);
+            self.deferred.push(id);
+        }
+        work.get()
+    }
+
     /// Counts a document if it matches, and keeps it if it may be in the result. Returns the work.
     fn judge(&mut self, id: u32, contents: &Contents, items: &Items<'_>) -> usize {
-        let Some(document) = contents.documents.get(id).filter(|_| self.mark_visited(id)) else { return 1 };
+        let Some(document) = contents.documents.get(id) else { return 1 };
         let (work, plan) = (Cell::new(1), &*self.execution.plan);
         let candidate = self.candidate(document, contents, items, &work);
         self.distances.iter().for_each(|distance| distance.set(None));

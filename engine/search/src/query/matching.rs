@@ -94,13 +94,10 @@ impl<'a> Candidate<'a> {
         let clause = &self.query.vectors[vector];
         let (table, field) =
             (self.tables[usize::from(clause.field)].as_ref()?, &self.schema.fields[usize::from(clause.field)]);
-        let Kind::Vector { space, .. } = field.kind else { return None };
         let distances = self.field(clause.field)?.rows().filter_map(|(row, stored)| {
-            self.spend(LOOKUP_WORK + space.dimensions / 256);
-            if table.excludes(row, &clause.probe, radius) {
-                return None;
-            }
-            self.spend(space.dimensions / 16);
+            self.spend(LOOKUP_WORK + clause.probe.dimensions() / 256);
+            table.bounds(row, &clause.probe, radius)?;
+            self.spend(clause.probe.dimensions() / 16);
             match stored {
                 [] => match self.source()? {
                     Source::Hash(hash) => clause.probe.distance(hash.get(&field.locator.text, 0)?.value),
@@ -111,6 +108,16 @@ impl<'a> Candidate<'a> {
         });
         self.distances[vector].set(distances.reduce(f64::min).filter(|distance| *distance <= radius));
         self.distances[vector].get()
+    }
+
+    /// Like `distance`, but only the least and the greatest that it can be. This reads nothing but the codes.
+    pub fn distance_bounds(&self, vector: usize, radius: f64) -> Option<[f64; 2]> {
+        let clause = &self.query.vectors[vector];
+        let table = self.tables[usize::from(clause.field)].as_ref()?;
+        let rows =
+            self.field(clause.field)?.rows().inspect(|_| self.spend(LOOKUP_WORK + clause.probe.dimensions() / 256));
+        rows.filter_map(|(row, _)| table.bounds(row, &clause.probe, radius))
+            .reduce(|a, b| [a[0].min(b[0]), a[1].min(b[1])])
     }
 
     /// The values of a field, unless the document lacks it or it has expired.

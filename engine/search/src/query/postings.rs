@@ -1,7 +1,7 @@
 //! Postings: the documents that have a tag, a term or a number, under a key of 64 bits.
 //!
-//! The key of a text is its first three bytes and a hash, so the texts with a prefix are in one range of keys. Different
-//! texts may share a key.
+//! The key of a text is its first three bytes and a hash, so the texts with a prefix are in one range of keys.
+//! Different texts may share a key.
 
 use std::collections::BTreeSet;
 

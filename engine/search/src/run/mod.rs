@@ -11,6 +11,7 @@
 
 mod writer;
 
+use std::any::Any;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -62,7 +63,8 @@ pub struct Run {
 
 enum Phase {
     Waiting(Arc<Plan>, BuildWait),
-    Scanning,
+    /// With `Shards::moves` when the cores were last told of their work.
+    Scanning(u64),
     Arranging(Routine, Rc<Cell<Option<Result<Arranged>>>>),
     Writing(Box<Writer>),
 }
@@ -119,7 +121,8 @@ impl Run {
         plan: Plan,
         reply: &mut Reply<'_>,
     ) -> Result<Outcome> {
-        let charge = Arc::new(Charge::new(&index.query_bytes, cache.shards.memory().limit()));
+        let charge =
+            Arc::new(Charge::new(&index.query_bytes, others_bytes(cache, &index), cache.shards.memory().limit()));
         let deadline_us =
             (plan.timeout_ms > 0).then(|| cache.now.mono_us.saturating_add(plan.timeout_ms.saturating_mul(1000)));
         let mut run = Run::new(cache, call, index, Phase::Waiting(Arc::new(plan), BuildWait::default()), charge);
@@ -151,8 +154,6 @@ impl Run {
     }
 
     fn start(mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> Result<Outcome> {
-        let expired = locked(&self.index.cursors).take_expired(cache.now.unix_ms);
-        expired.into_iter().for_each(|cursor| free(&self.long, cursor.rows.into_iter(), cursor.charge));
         Ok(match self.advance_and_count(cache, client, reply)? {
             JobState::Done => Outcome::Done,
             _ => Outcome::Job(Box::new(Job::event(self))),
@@ -187,7 +188,7 @@ impl Run {
                 let ticket = (cache.now.unix_ms, cache.shards.core());
                 let execution = Arc::new(Execution::new(Arc::clone(plan), relevance, ticket, Arc::clone(&self.charge)));
                 let mut work = LOAN_WORK;
-                (self.execution, self.phase) = (Some(Arc::clone(&execution)), Phase::Scanning);
+                (self.execution, self.phase) = (Some(Arc::clone(&execution)), Phase::Scanning(cache.shards.moves()));
                 let cores =
                     self.index.visit(&mut cache.shards, |part, items| part.begin_scan(&execution, items, &mut work))?;
                 if !execution.is_scanned() && !self.is_at_once {
@@ -195,7 +196,12 @@ impl Run {
                 }
                 Ok(None)
             }
-            Phase::Scanning => self.await_scans(cache),
+            Phase::Scanning(moves) => {
+                if std::mem::replace(moves, cache.shards.moves()) != cache.shards.moves() {
+                    cache.start_index_work(cache.shards.all_cores());
+                }
+                self.await_scans(cache)
+            }
             Phase::Arranging(routine, result) => {
                 let _ = (0..ARRANGING_STEPS).any(|_| routine.step());
                 let Some(arranged) = result.take() else { return Ok(Some(JobState::More)) };
@@ -261,6 +267,17 @@ impl Run {
 
 /// The layout of the rows of FT.AGGREGATE.
 const AGGREGATED: Layout = Layout { has_keys: false, has_scores: false, has_sort_keys: false, has_fields: true };
+
+/// Frees the expired cursors of all indexes. Returns the memory of the queries and cursors of those but `own`.
+fn others_bytes(cache: &Cache, own: &SearchIndex) -> usize {
+    let all = cache.shards.all_indexes().filter_map(|index| (index as &dyn Any).downcast_ref::<SearchIndex>());
+    let bytes_of = |index: &SearchIndex| {
+        let expired = locked(&index.cursors).take_expired(cache.now.unix_ms);
+        expired.into_iter().for_each(|cursor| free(&cache.long, cursor.rows.into_iter(), cursor.charge));
+        if std::ptr::eq(index, own) { 0 } else { index.query_bytes.load(Relaxed) }
+    };
+    all.filter(|index| index.query_bytes.load(Relaxed) > 0).map(bytes_of).sum()
+}
 
 /// Builds some of what a query needs of its index. Returns the statistics for its scores if that is all there.
 fn prepare(cache: &mut Cache, index: &SearchIndex, plan: &Plan, is_at_once: bool) -> Result<Option<Relevance>> {

@@ -110,6 +110,9 @@ impl Writer {
         if self.encoded_bytes > reply.room_bytes() {
             return Err(CommandError::TOO_MANY_ELEMENTS);
         }
+        if self.left_count > 0 {
+            piece.bytes.shrink_to_fit();
+        }
         charge.add(piece.held_bytes())?;
         self.encoded.push(piece);
         if self.left_count > 0 {

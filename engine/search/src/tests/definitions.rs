@@ -10,9 +10,11 @@ fn ft_info_has_the_definition_in_the_layout_of_redis() {
     rig.check(&[("HSET b:4 year soon", ":1"), ("FT.SEARCH i * LIMIT 0 0", "[:3]")]);
     let info = rig.replies("FT.INFO i").remove(0);
     for part in [
-        "[+index_name +i +index_options [] +index_definition [+key_type +HASH +prefixes [+b:] +default_score '1'] ",
-        "[+identifier +year +attribute +year +type +NUMERIC +SORTABLE +UNF] [+identifier +v +attribute +v +type +VECTOR \
-         +algorithm +HNSW +data_type +FLOAT32 +dim :1 +distance_metric +L2 +M :16 +ef_construction :200]] +num_docs :3 ",
+        "[+index_name +i +index_options [] \
+         +index_definition [+key_type +HASH +prefixes [+b:] +default_score '1'] ",
+        "[+identifier +year +attribute +year +type +NUMERIC +SORTABLE +UNF] [+identifier +v +attribute +v \
+         +type +VECTOR +algorithm +HNSW +data_type +FLOAT32 +dim :1 +distance_metric +L2 \
+         +M :16 +ef_construction :200]] +num_docs :3 ",
         " +num_terms :0 ",
         " +hash_indexing_failures :1 +total_indexing_time :0 +indexing :0 ",
         "+Invalid numeric value: 'soon' +last indexing error key 'b:4'",
@@ -67,6 +69,15 @@ fn a_saved_definition_keeps_its_format() {
     assert_eq!(rig.cache().shards.indexes(item::Keyspace(0)).next().unwrap().save(), saved);
     assert_eq!(keyspace::load_index(saved).unwrap().save(), saved);
     assert_eq!(keyspace::load_index(b"\x02").err().unwrap(), "a newer version has written it");
+}
+
+#[test]
+fn a_delayed_flush_of_memcached_keeps_the_definitions() {
+    let mut rig = books().alone();
+    let at_ms = rig.cache().now.unix_ms + 5;
+    rig.cache().shards.set_flush_at_ms(Some(at_ms));
+    rig.advance_ms(5);
+    rig.check(&[("HSET b:9 year 1", ":1"), ("FT.SEARCH i * NOCONTENT", "[:1 'b:9']")]);
 }
 
 #[test]

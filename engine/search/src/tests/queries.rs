@@ -96,15 +96,18 @@ fn json_documents_are_indexed_by_their_paths() {
 fn an_aggregation_runs_its_steps_in_order() {
     books().check(&[
         (
-            "FT.AGGREGATE i * APPLY 'floor(@year / 1000) >= 1' AS new GROUPBY 1 @new REDUCE COUNT 0 AS c REDUCE AVG 1 year \
-             REDUCE FIRST_VALUE 4 @title BY @year DESC AS t SORTBY 2 @c DESC MAX 1",
+            "FT.AGGREGATE i * APPLY 'floor(@year / 1000) >= 1' AS new GROUPBY 1 @new REDUCE COUNT 0 AS c \
+             REDUCE AVG 1 year REDUCE FIRST_VALUE 4 @title BY @year DESC AS t SORTBY 2 @c DESC MAX 1",
             "[:2 ['new' '1' 'c' '2' '__generated_aliasavgyear' '2002' 't' 'A dog runs']]",
         ),
         (
             "FT.AGGREGATE i * LOAD 1 @__key FILTER '@year > 0 && !exists(@note)' APPLY '1 + 2 * -3 ^ 2' AS x",
             "[:1 ['__key' 'b:1' 'year' '1999' 'x' '19']]",
         ),
-        ("FT.AGGREGATE i * GROUPBY 0 REDUCE TOLIST 1 year AS l REDUCE QUANTILE 2 year 0.5 AS m", "[:1 ['l' ['-1.5' '1999' '2005'] 'm' '1999']]"),
+        (
+            "FT.AGGREGATE i * GROUPBY 0 REDUCE TOLIST 1 year AS l REDUCE QUANTILE 2 year 0.5 AS m",
+            "[:1 ['l' ['-1.5' '1999' '2005'] 'm' '1999']]",
+        ),
         ("FT.AGGREGATE i * GROUPBY 1 @year SORTBY 1 @title", "-Property `title` not loaded nor in schema"),
         ("FT.AGGREGATE i * APPLY @title+1 AS x", "-Could not convert `Running with the Dogs` to a number"),
     ]);
@@ -163,9 +166,9 @@ fn a_large_query_gives_the_same_result_in_steps_and_at_once() {
     rig.check(&[("MULTI", "+OK"), (query, "+QUEUED"), ("EXEC", &format!("[{in_steps}]"))]);
     rig.check(&[("EVAL 'return redis.call(\"FT.SEARCH\", \"i\", \"dog\", \"LIMIT\", 0, 0)' 0", "[:3003]")]);
     let mut query = rig.begin(query);
-    rig.connect_another();
+    let first = rig.switch_client();
     rig.check(&[("FLUSHALL", "+OK")]);
-    rig.switch_to(0);
+    rig.switch_to(first);
     assert_eq!(rig.resume(&mut query).unwrap(), "-ERR the index was dropped during the command");
 }
 
@@ -192,7 +195,7 @@ fn a_result_beyond_its_share_of_memory_is_an_error() {
     rig.check(&[("FT.CREATE i SCHEMA t TAG", "+OK")]);
     (0..1000).for_each(|number| drop(rig.run(&format!("HSET {number} text {}", "x".repeat(10_000)))));
     for query in ["FT.SEARCH i * LIMIT 0 1000", "FT.AGGREGATE i * LOAD *"] {
-        assert!(rig.run(query).starts_with("-OOM the results of the queries on this index exceed"));
+        assert!(rig.run(query).starts_with("-OOM the results of the running queries exceed"));
         rig.maintain();
         assert!(rig.run("FT.SEARCH i * LIMIT 0 700").starts_with("[:1000 "));
     }

@@ -19,6 +19,10 @@ const SETUP: [&str; 5] = [
     r#"JSON.SET j $ {"t":["a",true],"n":[1,null],"v":[1,2]}"#,
 ];
 
+/// The arguments follow each of these.
+const STARTS: [&str; 5] =
+    ["FT.SEARCH i", "FT.AGGREGATE i", "FT.AGGREGATE i * LOAD * APPLY", "FT.CREATE new", "FT.CREATE new ON JSON"];
+
 thread_local! {
     static RIG: RefCell<Rig> = RefCell::new({
         let mut rig = Rig::new().alone();
@@ -39,7 +43,7 @@ fn count(rig: &mut Rig, query: &[u8]) -> Option<u32> {
 
 fuzz_target!(|input: &[u8]| RIG.with_borrow_mut(|rig| {
     let args = Vec::from_iter(input.split(|byte| *byte == 0));
-    for start in ["FT.SEARCH i", "FT.AGGREGATE i", "FT.AGGREGATE i * LOAD * APPLY", "FT.CREATE new", "FT.CREATE new ON JSON"] {
+    for start in STARTS {
         rig.run_args(&[words(start), args.clone()].concat());
         if start.starts_with("FT.CREATE") && !rig.run("FT.INFO new").starts_with('-') {
             rig.run_args(&[b"FT.SEARCH", b"new", args[0]]);

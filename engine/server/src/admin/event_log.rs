@@ -154,7 +154,7 @@ impl EventLog {
 }
 
 fn log_incident(incident: Incident, IncidentSummary { count, example }: &IncidentSummary, settings: &Settings) {
-    use Incident::{SsdBusy, SsdFull, SsdIndexFull, SsdIndexed, SsdOversized, SsdRefused};
+    use Incident::{SsdBusy, SsdFull, SsdIndexFull, SsdOversized, SsdRefused};
     const SEE: &str = "see the accounts in INFO memory";
     let (more, limit, policy) = (more(count - 1), settings.maxmemory >> 20, settings.maxmemory_policy.name());
     let closed = |why: &str| warn!("closed {example}: {why}{more}");
@@ -166,9 +166,8 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
             "evicted a list, stream or sorted set: if it was a job queue, its jobs are lost; \
              for queues, set maxmemory-policy noeviction"
         ),
-        SsdFull | SsdBusy | SsdOversized | SsdIndexFull | SsdIndexed | SsdRefused => {
-            log_ssd_loss(incident, *count, example)
-        }
+        SsdFull | SsdBusy | SsdOversized | SsdIndexFull | SsdRefused => log_ssd_loss(incident, *count, example),
+        Incident::SsdIndexed => warn!("documents of search indexes do not go to the SSD tier: {count} evicted"),
         Incident::SsdExpirySkipped => warn!("too many SSD keys have a TTL: no `expired` event for {count}"),
         Incident::SsdScanIncomplete => {
             warn!("a SCAN may have missed keys, since too many left the SSD meanwhile{more}")
@@ -232,7 +231,6 @@ fn log_ssd_loss(incident: Incident, count: u64, example: &str) {
         Incident::SsdOversized => {
             warn!("values are too large for the SSD tier: {count} lost; raise l2-max-value-size or l2-size")
         }
-        Incident::SsdIndexed => warn!("documents of search indexes do not go to the SSD tier: {count} evicted"),
         Incident::SsdIndexFull => warn!("the index of the SSD tier is full: {count} lost; lower l2-item-size"),
         _ => warn!("items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO"),
     }
