@@ -74,6 +74,8 @@ pub struct CursorOptions {
 struct Common<'a> {
     options: Options<'a>,
     timeout_ms: u64,
+    /// A scorer other than BM25.
+    other_scorer: Option<String>,
 }
 
 impl Plan {
@@ -95,8 +97,9 @@ impl Plan {
             }
         }
         require(offset.saturating_add(limit) <= RESULTS_MAX, || format!("LIMIT exceeds maximum of {RESULTS_MAX}"))?;
-        let mut plan = Plan { offset, limit, layout, ..common.into_plan(schema, text)? };
+        let mut plan = Plan { offset, limit, layout, ..common.plan(schema, text)? };
         plan.order = plan.order_of(sort)?;
+        common.check_scorer(layout.has_scores || plan.order == Order::Score && plan.query.has_text)?;
         plan.layout.has_fields &= returned.is_none_or(|names| !names.0.is_empty());
         match returned {
             _ if !plan.layout.has_fields => plan.distances.clear(),
@@ -128,7 +131,8 @@ impl Plan {
                 _ => common.parse(&option, &mut args)?,
             }
         }
-        let mut plan = Plan { cursor, order: Order::Serial, limit: usize::MAX, ..common.into_plan(schema, text)? };
+        let mut plan = Plan { cursor, order: Order::Serial, limit: usize::MAX, ..common.plan(schema, text)? };
+        common.check_scorer(pipeline.adds_scores)?;
         let distances = Vec::from_iter(plan.distances.iter().map(|(_, name)| name.clone()));
         (plan.loads, plan.loads_all) = pipeline.resolve(schema, &distances)?;
         plan.layout.has_fields = true;
@@ -178,10 +182,9 @@ impl<'a> Common<'a> {
                 dialect @ (1 | 2) => self.options.is_dialect_2 = dialect == 2,
                 dialect => return unsupported(&format!("DIALECT {dialect}")),
             },
-            "SCORER" | "FORMAT" => match (option, args.keyword().unwrap_or_default().as_str()) {
-                ("SCORER", "BM25STD" | "BM25") | ("FORMAT", "STRING") => {}
-                (_, name) => return unsupported(&format!("{option} {name}")),
-            },
+            "SCORER" => self.other_scorer = args.keyword().filter(|name| !matches!(&**name, "BM25STD" | "BM25")),
+            "FORMAT" if args.take("STRING") => {}
+            "FORMAT" => return unsupported(&format!("FORMAT {}", args.keyword().unwrap_or_default())),
             "PARAMS" => {
                 let (pairs, []) = args.list("PARAMS", PARAMETERS_MAX)?.0.as_chunks() else {
                     return fail("Parameters must be specified in PARAM VALUE pairs".into());
@@ -200,7 +203,15 @@ impl<'a> Common<'a> {
         Ok(())
     }
 
-    fn into_plan(self, schema: &Arc<Schema>, text: &[u8]) -> Result<Plan> {
+    /// redis-py names TFIDF in every FT.AGGREGATE, so another scorer is refused only if it would change the reply.
+    fn check_scorer(&self, uses_scores: bool) -> Result<()> {
+        match &self.other_scorer {
+            Some(name) if uses_scores => unsupported(&format!("SCORER {name}; use SCORER BM25STD")),
+            _ => Ok(()),
+        }
+    }
+
+    fn plan(&self, schema: &Arc<Schema>, text: &[u8]) -> Result<Plan> {
         let mut query = query::parse(text, schema, &self.options)?;
         if query.nearest.as_ref().is_some_and(|nearest| nearest.count == 0) {
             query.root = Node::Nothing;

@@ -3,6 +3,9 @@
 
 /// The width of a row is a multiple of this.
 pub const LANES: usize = 32;
+/// The hardware's prefetcher stops at the end of each page, so each load asks for the codes this far ahead.
+#[cfg(target_arch = "x86_64")]
+const PREFETCH_BYTES: usize = 2560;
 
 type Kernel = fn(&[[i16; LANES]], &[[i8; LANES]], &mut [i32]);
 
@@ -13,6 +16,17 @@ pub fn dots(query: &[i16], codes: &[i8], dots: &mut [i32]) {
         return dots.fill(0);
     }
     best().1(query.as_chunks().0, codes.as_chunks().0, dots);
+}
+
+/// Asks the CPU to load the beginning of `items`, which a kernel's own prefetches come too late for.
+pub fn prefetch<T>(items: &[T]) {
+    #[cfg(target_arch = "x86_64")]
+    for offset in (0..size_of_val(items).min(PREFETCH_BYTES)).step_by(64) {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: every x86-64 CPU has SSE, and a prefetch accesses no memory.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(items.as_ptr().cast::<i8>().wrapping_add(offset)) };
+    }
+    _ = items;
 }
 
 /// The instructions that scans use on this CPU.
@@ -58,24 +72,50 @@ fn scalar(query: &[[i16; LANES]], codes: &[[i8; LANES]], dots: &mut [i32]) {
 mod x86 {
     use std::arch::x86_64::*;
 
-    use super::LANES;
-
-    /// The hardware's prefetcher stops at the end of each page, so each load asks for the codes this far ahead.
-    const PREFETCH_BYTES: usize = 2048;
+    use super::{LANES, PREFETCH_BYTES};
 
     #[target_feature(enable = "avx512bw")]
     pub fn avx512(query: &[[i16; LANES]], codes: &[[i8; LANES]], dots: &mut [i32]) {
-        for (row, dot) in codes.chunks_exact(query.len()).zip(dots) {
-            let mut sums = _mm512_setzero_si512();
-            for (query, codes) in query.iter().zip(row) {
-                _mm_prefetch::<_MM_HINT_T0>(codes.as_ptr().wrapping_add(PREFETCH_BYTES));
-                // SAFETY: the arrays have 64 and 32 bytes, and these loads need no alignment.
-                let (query, codes) =
-                    unsafe { (_mm512_loadu_si512(query.as_ptr().cast()), _mm256_loadu_si256(codes.as_ptr().cast())) };
-                sums = _mm512_add_epi32(sums, _mm512_madd_epi16(query, _mm512_cvtepi8_epi16(codes)));
-            }
-            *dot = _mm512_reduce_add_epi32(sums);
+        // Four rows share the loads of the query, and the additions across lanes.
+        let (fours, rest) = dots.as_chunks_mut::<4>();
+        let (grouped, single) = codes.split_at(4 * fours.len() * query.len());
+        for (rows, dots) in grouped.chunks_exact(4 * query.len()).zip(fours) {
+            let [a, b, c, d] = sums::<4>(query, rows);
+            let pair = |a, b| _mm512_add_epi32(_mm512_unpacklo_epi32(a, b), _mm512_unpackhi_epi32(a, b));
+            let (ab, cd) = (pair(a, b), pair(c, d));
+            let all = _mm512_add_epi32(_mm512_unpacklo_epi64(ab, cd), _mm512_unpackhi_epi64(ab, cd));
+            let half = _mm256_add_epi32(_mm512_castsi512_si256(all), _mm512_extracti64x4_epi64::<1>(all));
+            let four = _mm_add_epi32(_mm256_castsi256_si128(half), _mm256_extracti128_si256::<1>(half));
+            // SAFETY: the array has 16 bytes, and this store needs no alignment.
+            unsafe { _mm_storeu_si128(dots.as_mut_ptr().cast(), four) };
         }
+        for (row, dot) in single.chunks_exact(query.len()).zip(rest) {
+            *dot = _mm512_reduce_add_epi32(sums::<1>(query, row)[0]);
+        }
+    }
+
+    /// The products of `N` consecutive rows with the query, each as 16 partial sums.
+    #[inline]
+    #[target_feature(enable = "avx512bw")]
+    fn sums<const N: usize>(query: &[[i16; LANES]], codes: &[[i8; LANES]]) -> [__m512i; N] {
+        let (mut rows, mut sums) = ([codes; N], [_mm512_setzero_si512(); N]);
+        for (at, row) in rows.iter_mut().enumerate() {
+            *row = &codes[at * query.len()..][..query.len()];
+        }
+        for (at, query) in query.iter().enumerate() {
+            for line in 0..N / 2 {
+                let ahead = codes.as_ptr().wrapping_add(at * N + 2 * line).wrapping_byte_add(PREFETCH_BYTES);
+                _mm_prefetch::<_MM_HINT_T0>(ahead.cast());
+            }
+            // SAFETY: the array has 64 bytes, and this load needs no alignment.
+            let query = unsafe { _mm512_loadu_si512(query.as_ptr().cast()) };
+            for (sum, row) in sums.iter_mut().zip(rows) {
+                // SAFETY: the array has 32 bytes, and this load needs no alignment.
+                let codes = unsafe { _mm256_loadu_si256(row[at].as_ptr().cast()) };
+                *sum = _mm512_add_epi32(*sum, _mm512_madd_epi16(query, _mm512_cvtepi8_epi16(codes)));
+            }
+        }
+        sums
     }
 
     #[target_feature(enable = "avx2")]

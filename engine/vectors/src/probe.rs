@@ -63,6 +63,25 @@ impl Probe {
         }))
     }
 
+    /// A function that equals the first of `bounds` where that is finite, in a form that is faster for many rows.
+    #[inline]
+    pub(crate) fn least(&self, is_whole: bool) -> impl Fn(&Summary, i32) -> f64 {
+        let (factor, base, per_square, slack) = match self.space.metric {
+            Metric::Cosine | Metric::InnerProduct => (1.0, 1.0 - SLACK, 0.0, SLACK * self.length),
+            Metric::L2 => {
+                (2.0, self.length * self.length * (1.0 - SLACK) - f64::from(f32::MIN_POSITIVE), 1.0 - SLACK, 0.0)
+            }
+        };
+        let [per_dot, per_error, per_length, per_tail] =
+            [self.scale, self.error + self.length, self.error + slack, self.tail_length].map(|it| it * factor);
+        move |summary, dot| {
+            let [scale, error, length] = [summary.scale, summary.error, summary.length].map(f64::from);
+            let unread = if is_whole { -0.0 } else { per_tail * f64::from(summary.tail_length) };
+            base + length * (per_square * length - per_length)
+                - (f64::from(dot) * scale * per_dot + error * per_error + unread)
+        }
+    }
+
     /// The least and the greatest distance that a vector can have. `dot` is the product of the codes, of all dimensions
     /// or only of the first quarter.
     #[inline]

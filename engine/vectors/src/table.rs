@@ -14,6 +14,8 @@ const PAGE_ROWS_MAX: usize = 128;
 const SAMPLED_ROWS: usize = 8;
 /// Scanning this many codes is one unit of work, of 10 to 50 ns.
 const CODES_PER_WORK: usize = 512;
+/// A larger distance may be rounded to infinity.
+const DISTANCE_MAX: f64 = 1e38;
 
 /// The vectors of one field in one shard. Each row belongs to an *owner*, a number that the caller chooses.
 #[derive(Debug)]
@@ -92,33 +94,44 @@ impl Table {
         self.pages.len()
     }
 
-    /// Appends the owners of the rows of a page that may be within `radius`. Returns the work in units of 10 to 50 ns.
-    pub fn scan(&self, page: usize, probe: &Probe, radius: f64, owners: &mut Vec<u32>) -> usize {
+    /// Appends the owner and the least distance of each row of a page that may be within `radius`. Returns the work
+    /// in units of 10 to 50 ns.
+    pub fn scan(&self, page: usize, probe: &Probe, radius: f64, found: &mut Vec<(u32, f64)>) -> usize {
         let Some(Page { codes, rows }) = self.pages.get(page) else { return 0 };
         let (head, tail) = probe.codes.split_at(self.widths[0]);
-        let (mut heads, mut tails, mut left) = ([0; PAGE_ROWS_MAX], [0; PAGE_ROWS_MAX], [0u8; PAGE_ROWS_MAX]);
+        let (mut heads, mut tails) = ([0; PAGE_ROWS_MAX], [0; PAGE_ROWS_MAX]);
+        let mut left: [u8; PAGE_ROWS_MAX] = std::array::from_fn(|at| at as u8);
+        let (least_by_head, least_by_all, radius) = (probe.least(false), probe.least(true), radius.max(-DISTANCE_MAX));
+        let is_far = |least: f64| least > radius;
+        kernels::prefetch(rows);
         kernels::dots(head, &codes[0], &mut heads[..rows.len()]);
-        let is_left = |at: usize| probe.bounds(&rows[at].0, heads[at], false)[0] <= radius;
+        let is_left = |at: usize| !is_far(least_by_head(&rows[at].0, heads[at]));
+        let mut left_count = rows.len();
         // Unless the radius is small, the first quarter excludes next to nothing.
-        let skips_test = (0..rows.len().min(SAMPLED_ROWS)).all(is_left);
-        let mut left_count = 0;
-        for at in 0..rows.len() {
-            left[left_count % PAGE_ROWS_MAX] = at as u8;
-            left_count += usize::from(skips_test || is_left(at));
+        if !(0..rows.len().min(SAMPLED_ROWS)).all(is_left) {
+            left_count = 0;
+            for at in (0..rows.len()).filter(|at| is_left(*at)) {
+                kernels::prefetch(&codes[1][at * tail.len()..][..tail.len()]);
+                left[left_count] = at as u8;
+                left_count += 1;
+            }
         }
         let reads_all = left_count > rows.len() / 2;
         if reads_all {
+            kernels::prefetch(&codes[1]);
             kernels::dots(tail, &codes[1], &mut tails[..rows.len()]);
         }
+        self.pages[..page].last().inspect(|next| kernels::prefetch(&next.codes[0]));
         for at in left[..left_count].iter().map(|at| usize::from(*at)) {
             if !reads_all {
                 kernels::dots(tail, &codes[1][at * tail.len()..][..tail.len()], &mut tails[at..=at]);
             }
-            if probe.bounds(&rows[at].0, heads[at] + tails[at], true)[0] <= radius {
-                owners.push(rows[at].1);
+            let least = least_by_all(&rows[at].0, heads[at] + tails[at]);
+            if !is_far(least) {
+                found.push((rows[at].1, if least >= -DISTANCE_MAX { least } else { f64::NEG_INFINITY }));
             }
         }
-        rows.len() / 4 + (codes[0].len() + left_count * tail.len()) / CODES_PER_WORK + 1
+        rows.len() / 8 + (codes[0].len() + left_count * tail.len()) / CODES_PER_WORK + 1
     }
 
     /// The least and the greatest distance that a row can have; `None` if it is certainly farther away than `radius`.
@@ -212,7 +225,7 @@ mod tests {
                 let (radius, mut owners) = (probe.distance(bytes).unwrap(), Vec::new());
                 table.scan(row / table.page_rows, &probe, radius, &mut owners);
                 assert!(
-                    owners.contains(owner)
+                    owners.iter().any(|(it, least)| it == owner && *least <= radius)
                         && table.bounds(row as u32, &probe, radius).is_some_and(|[_, most]| most >= radius),
                     "seed {seed}, row {row}"
                 );

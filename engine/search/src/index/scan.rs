@@ -32,6 +32,9 @@ const TURN_DOCUMENTS: usize = 16;
 /// A KNN query for at most this many documents defers as many per shard.
 const DEFERRED_MAX: usize = 512;
 
+/// The least distance of a document that was not found by the vector of a KNN query.
+const UNKNOWN: f64 = f64::NEG_INFINITY;
+
 const UNREADABLE: CommandError = CommandError::text("ERR a document could not be decompressed");
 
 pub struct Scan {
@@ -41,8 +44,8 @@ pub struct Scan {
     visited: Vec<u64>,
     /// For each access. Empty once all documents have been found.
     positions: Vec<Position>,
-    /// Documents that an access has found, and that have yet to be judged.
-    candidates: Vec<u32>,
+    /// Documents that an access has found, and that have yet to be judged. Each has its least distance for KNN.
+    candidates: Vec<(u32, f64)>,
     /// For KNN: matching documents, whose vectors are read only if the scan finds none that are certainly nearer.
     deferred: Vec<u32>,
     /// Documents that have yet to be merged into the result.
@@ -102,8 +105,8 @@ impl Scan {
         }
         execution.merge(&mut self.found, &mut self.cutoff);
         while work < work_max && !execution.has_failed() {
-            let spent = if let Some(id) = self.candidates.pop() {
-                self.visit(id, contents, items)
+            let spent = if let Some((id, least)) = self.candidates.pop() {
+                if least > self.radius() { 0 } else { self.visit(id, contents, items) }
             } else if let Some(at) = (0..self.positions.len()).min_by_key(|at| self.positions[*at].spent_work) {
                 turn = at;
                 self.advance(at, &execution.plan, contents)
@@ -153,7 +156,7 @@ impl Scan {
         match &plan.accesses[at] {
             Access::Documents if *count < 64 * self.visited.len() => {
                 // Low IDs tend to be old, and those win ties.
-                self.candidates.extend((*count..*count + TURN_DOCUMENTS).rev().map(|id| id as u32));
+                self.candidates.extend((*count..*count + TURN_DOCUMENTS).rev().map(|id| (id as u32, UNKNOWN)));
                 *count += TURN_DOCUMENTS;
                 1
             }
@@ -163,7 +166,7 @@ impl Scan {
                     contents.postings[usize::from(field)].from(next.unwrap_or(Posting::new(first_key, 0)), last_key);
                 *next = postings
                     .take(TURN_DOCUMENTS)
-                    .inspect(|it| self.candidates.push(it.2))
+                    .inspect(|it| self.candidates.push((it.2, UNKNOWN)))
                     .last()
                     .map(Posting::successor);
                 if self.candidates.len() < TURN_DOCUMENTS {
@@ -175,9 +178,12 @@ impl Scan {
                 *count -= 1;
                 let clause = &plan.query.vectors[*vector];
                 let table = contents.tables[usize::from(clause.field)].as_ref();
-                table.map_or(1, |it| {
-                    it.scan(*count, &clause.probe, given_radius.unwrap_or(radius), &mut self.candidates)
-                })
+                let radius = given_radius.unwrap_or(radius);
+                let work = table.map_or(1, |it| it.scan(*count, &clause.probe, radius, &mut self.candidates));
+                self.candidates.iter_mut().filter(|_| given_radius.is_some()).for_each(|it| it.1 = UNKNOWN);
+                // The nearest go first, because they shrink the radius.
+                self.candidates.sort_unstable_by(|a, b| b.1.total_cmp(&a.1));
+                work + self.candidates.len()
             }
             Access::Documents | Access::Postings(_) | Access::Vectors(..) => {
                 self.positions.clear();
