@@ -14,7 +14,7 @@ const SHARED_BYTES_MIN: usize = 8 << 20;
 const OWN_BYTES: usize = 256 * 1024;
 
 const EXCEEDED: CommandError = CommandError::text(
-    "OOM the results of the running queries exceed 1/16 of 'maxmemory'; narrow the query, or lower its LIMIT",
+    "OOM the results of the running queries exceed 1/16 of 'maxmemory'; match fewer documents, or load fewer fields",
 );
 
 /// The memory of one query. All cores add to it.

@@ -135,6 +135,10 @@ impl Plan {
         common.check_scorer(pipeline.adds_scores)?;
         let distances = Vec::from_iter(plan.distances.iter().map(|(_, name)| name.clone()));
         (plan.loads, plan.loads_all) = pipeline.resolve(schema, &distances)?;
+        if plan.query.nearest.is_none() {
+            pipeline.plan_early_steps();
+            plan.limit = pipeline.early.kept_count.unwrap_or(usize::MAX);
+        }
         plan.layout.has_fields = true;
         Ok(Plan { pipeline: Some(pipeline), ..plan })
     }

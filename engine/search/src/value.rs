@@ -37,6 +37,14 @@ pub struct Row {
     pub fields: Fields,
 }
 
+/// The position of a document in a result. Only the documents of one group have the same.
+#[derive(Clone, Debug)]
+pub struct Rank {
+    pub value: Value,
+    pub is_descending: bool,
+    pub serial: u64,
+}
+
 impl Value {
     pub fn text(bytes: &[u8]) -> Value {
         Value::Text(Bytes::copy_from_slice(bytes))
@@ -156,3 +164,25 @@ pub fn format_number(number: f64) -> String {
         _ => format!("{}e{exponent:+03}", trim(digits)),
     }
 }
+
+impl Ord for Rank {
+    fn cmp(&self, other: &Rank) -> Ordering {
+        let by_serial =
+            if self.is_descending { other.serial.cmp(&self.serial) } else { self.serial.cmp(&other.serial) };
+        self.value.compare_for_sort(&other.value, self.is_descending).then(by_serial)
+    }
+}
+
+impl PartialOrd for Rank {
+    fn partial_cmp(&self, other: &Rank) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Rank {
+    fn eq(&self, other: &Rank) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Rank {}

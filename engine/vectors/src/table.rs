@@ -48,6 +48,8 @@ impl Table {
         let (codes, error) = space::quantize(vector, scale.into(), 127.0);
         let [length, tail_length] = probe::lengths(vector, self.widths[0]);
         let [error, length, tail_length] = [error, length, tail_length].map(|it| (it as f32).next_up());
+        // An infinite length would put the row far from everything. With NaN, no bound excludes it.
+        let length = if length.is_finite() { length } else { f32::NAN };
         if self.pages.last().is_none_or(|page| page.rows.len() == self.page_rows) {
             self.pages.push(Page::default());
         }

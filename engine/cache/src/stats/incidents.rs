@@ -65,6 +65,8 @@ pub enum Incident {
     SsdBusy,
     /// An evicted item was too large for the SSD tier.
     SsdOversized,
+    /// The primary or the AOF had a definition of a search index that this version refuses.
+    IndexChangeSkipped,
     /// An evicted item was kept off the SSD tier, because a search index covers it.
     SsdIndexed,
     /// The SSD tier dropped an item because its index was full.
@@ -91,7 +93,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 39] = [
+    pub const ALL: [Incident; 40] = [
         Incident::WrongPassword,
         Incident::UnknownCertificate,
         Incident::MemoryFull,
@@ -120,6 +122,7 @@ impl Incident {
         Incident::SsdRefused,
         Incident::SsdBusy,
         Incident::SsdOversized,
+        Incident::IndexChangeSkipped,
         Incident::SsdIndexed,
         Incident::SsdIndexFull,
         Incident::SsdScanIncomplete,

@@ -39,8 +39,8 @@ pub trait Index: Any + Send + Sync {
     /// The bytes from which the registered `IndexLoader` creates it again.
     fn save(&self) -> Vec<u8>;
 
-    /// An empty part.
-    fn new_part(self: Arc<Self>) -> Box<dyn IndexPart>;
+    /// An empty part. Unless `can_evict`, memory that it does not take with a write may be gone when a query needs it.
+    fn new_part(self: Arc<Self>, can_evict: bool) -> Box<dyn IndexPart>;
 
     /// Its queries so far.
     fn queries(&self) -> QueryCounts;
@@ -158,8 +158,10 @@ pub fn load_index(saved: &[u8]) -> Result<Arc<dyn Index>, String> {
 
 impl Coverage {
     /// True if a key has one of the prefixes.
+    #[inline]
     pub fn has_key(&self, key: &[u8]) -> bool {
-        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+        // Most keys differ within a few bytes, so a call of `memcmp` would cost more.
+        self.prefixes.iter().any(|prefix| prefix.len() <= key.len() && prefix.iter().zip(key).all(|(a, b)| a == b))
     }
 }
 
@@ -210,21 +212,30 @@ pub(crate) struct Build {
     pub walk: Option<l2::Walk>,
     /// That walk has yet to begin.
     pub wants_walk: bool,
-    /// Keys on the SSD that have yet to arrive in memory. They are read once the walk has ended.
-    pub awaited: Vec<Box<[u8]>>,
+    /// After the walk: the `l2::MovedKeys` below this number, which it may have missed, have yet to be looked at.
+    pub moved_below: Option<u64>,
+    /// Keys on the SSD that have yet to arrive in memory, with their failed reads. They are read after the walk.
+    pub awaited: Vec<(Box<[u8]>, u8)>,
+}
+
+impl Build {
+    /// True until all keys on the SSD have been found.
+    pub fn is_walking(&self) -> bool {
+        self.wants_walk || self.walk.is_some() || self.moved_below.is_some()
+    }
 }
 
 impl Indexes {
     /// False if no index has a prefix of this key.
     #[inline]
     pub fn may_cover(&self, key: &[u8]) -> bool {
-        key.first().map_or(!self.list.is_empty(), |it| self.first_bytes[usize::from(it / 64)] >> (it % 64) & 1 == 1)
-            && self.has_prefix_of(key)
+        !self.list.is_empty() && self.has_prefix_of(key)
     }
 
     #[inline(never)]
     fn has_prefix_of(&self, key: &[u8]) -> bool {
-        self.list.iter().any(|it| it.coverage.has_key(key))
+        key.first().is_none_or(|it| self.first_bytes[usize::from(it / 64)] >> (it % 64) & 1 == 1)
+            && self.list.iter().any(|it| it.coverage.has_key(key))
     }
 
     /// True if an index covers this item. Its value may be compressed.

@@ -150,9 +150,9 @@ impl Observers {
     }
 
     /// True if the only observers are indexes, and a key has none of their prefixes.
-    #[inline(never)]
+    #[inline]
     pub(crate) fn ignores(&self, key: &[u8]) -> bool {
-        self.count == 1 && !self.indexes.list.is_empty() && !self.indexes.may_cover(key)
+        !self.indexes.list.is_empty() && self.count == 1 && !self.indexes.may_cover(key)
     }
 
     /// True if some observer needs the source of each event.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use item::{Key, Keyspace};
-use l1::{Growth, Item, NoRoom, Put, Stored};
+use l1::{Item, NoRoom, Put, Stored};
 use l2::Step;
 
 use super::{Busy, Shards};
@@ -24,6 +24,8 @@ const BUILD_WORK: usize = 1024;
 const SCANNED_KEYS: usize = 64;
 /// A build waits for at most this many reads from the SSD per shard.
 const AWAITED_MAX: usize = 8;
+/// A build reads a key this often if the disk is too slow, or the key finds no room.
+const READS_MAX: u8 = 16;
 /// About what a document takes in memory besides its key and value.
 const ENTRY_BYTES: usize = 200;
 
@@ -81,7 +83,8 @@ impl Shards {
 
     fn add_own_index(&mut self, keyspace: Keyspace, index: &Arc<dyn Index>) {
         let new_shard = |shard: &super::Shard| {
-            let (mut part, wants_walk) = (Arc::clone(index).new_part(), !self.observers.tiers.is_empty());
+            let mut part = Arc::clone(index).new_part(self.memory.policy().evicts_all_keys());
+            let wants_walk = !self.observers.tiers.is_empty();
             let cursor = (shard.store.len(keyspace) > 0).then_some(0);
             let build = (cursor.is_some() || wants_walk).then(|| Build { cursor, wants_walk, ..Build::default() });
             if build.is_none() {
@@ -347,9 +350,9 @@ impl Shards {
     }
 
     /// Documents from the SSD that cannot all fit would evict each other, and so be lost. They stay there instead.
+    /// A build goes on after writes are refused, so that a full server can rebuild its indexes after a restart.
     fn has_room_to_build(&self, installed: &Installed) -> bool {
-        installed.ssd_bytes <= self.memory.even_limit()
-            && (self.is_replica || self.memory.fits_after_eviction(Growth::of(1), 0))
+        installed.ssd_bytes <= self.memory.even_limit() && (self.is_replica || !self.memory.is_exhausted())
     }
 
     /// Returns false if the build has ended, or has to wait.
@@ -368,7 +371,7 @@ impl Shards {
         };
         let has_ended = build.cursor.is_none() && build.found.is_empty() && build.awaited.is_empty();
         let shard_index = &mut self.observers.indexes.list[at].shards[shard];
-        match has_ended && !build.wants_walk && build.walk.is_none() {
+        match has_ended && !build.is_walking() {
             true => shard_index.part.end_build(),
             false => shard_index.build = Some(build),
         }
@@ -415,17 +418,18 @@ impl Shards {
         // A load or a primary's command may be about to replace these keys, and a pause must not see them arrive.
         if self.is_loading || self.now_ms == 0 || self.are_writes_paused {
             return false;
-        } else if build.wants_walk || build.walk.is_some() {
+        } else if build.is_walking() {
             return self.walk_ssd(at, shard, build);
         }
         let (keyspace, count) = (self.observers.indexes.list[at].keyspace, build.awaited.len());
         let mut next = build.awaited.split_off(count.saturating_sub(AWAITED_MAX));
-        next.retain(|key| {
+        next.retain_mut(|(key, failures)| {
             let key = self.key_of(keyspace, key);
             let is_reading = self.fetch(&key, false);
             // It counts as used, or else the next arrivals would evict it before anything that can go to the SSD.
-            self.get(&key);
-            is_reading
+            let has_failed = self.get(&key).is_none() && !is_reading && self.needs_ssd_read(&key);
+            *failures += u8::from(has_failed);
+            is_reading || has_failed && *failures < READS_MAX
         });
         build.awaited.append(&mut next);
         build.awaited.len() < count
@@ -436,7 +440,7 @@ impl Shards {
         let (store, routing, now_ms) = (&self.shards[shard].store, self.routing, self.observers.clock_ms);
         let Installed { keyspace, coverage, ssd_bytes, .. } = &mut self.observers.indexes.list[at];
         let Some(tier) = self.observers.tiers.get_mut(shard) else {
-            (build.walk, build.wants_walk) = (None, false);
+            (build.walk, build.wants_walk, build.moved_below) = (None, false, None);
             return true;
         };
         let mut note = |l2::Item { record, value }: l2::Item<'_>| {
@@ -448,14 +452,15 @@ impl Shards {
                 && store.peek(&Key { keyspace: *keyspace, place: routing.place(key), bytes: key }, 0).is_none()
             {
                 *ssd_bytes += (key.len() + value.len() + ENTRY_BYTES) as u64;
-                build.awaited.push(key.into());
+                build.awaited.push((key.into(), 0));
             }
             value.len()
         };
         let mut work = 0;
+        tier.moved.enter_scan(build.wants_walk, now_ms);
         if std::mem::take(&mut build.wants_walk) {
             tier.unwritten_large(now_ms).for_each(|large| _ = note(large.item()));
-            (build.walk, work) = (tier.walk_keys(keyspace.0, 0), 1);
+            (build.walk, build.moved_below, work) = (tier.walk_keys(keyspace.0, 0), Some(u64::MAX), 1);
         }
         while let Some(walk) = build.walk.as_mut().filter(|_| work < BUILD_WORK) {
             let bytes = match tier.step(walk, now_ms) {
@@ -463,9 +468,23 @@ impl Shards {
                 Step::Large(large) => note(large.item()),
                 Step::Outdated(_, bytes) | Step::Skipped(bytes) => bytes,
                 Step::Waiting => break,
-                Step::Done => build.walk.take().map_or(0, |_| 0),
+                Step::Done => {
+                    // A walk covers one region.
+                    build.walk = tier.walk_keys(keyspace.0, walk.position());
+                    0
+                }
             };
             work += LOOKUP_WORK + bytes / BYTES_PER_WORK;
+        }
+        while let Some(below) = build.moved_below.filter(|_| build.walk.is_none() && work < BUILD_WORK) {
+            let moved = tier.moved.before(below);
+            let covered = moved.filter(|(_, of, key)| of == keyspace && coverage.has_key(key));
+            build.awaited.extend(covered.map(|(_, _, key)| (key.into(), 0)));
+            (build.moved_below, work) = (moved.map(|(number, ..)| number), work + LOOKUP_WORK);
+            if build.moved_below.is_none() {
+                self.incomplete_scans += u64::from(tier.moved.has_overflowed() && tier.has_reclaimed());
+                tier.moved.end_scan();
+            }
         }
         work > 0
     }

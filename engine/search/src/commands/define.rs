@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cache::Cache;
+use cache::{Cache, Incident};
 use interface::spec::{Spec, flag};
 use interface::{Call, CommandError};
 use keyspace::Index;
@@ -32,12 +32,17 @@ pub const CREATE_IF_NEW: Spec =
     Spec { name: "ft._createifnx", summary: "Like FT.CREATE, but does nothing if the index exists.", ..CREATE };
 
 pub fn create(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<()> {
+    let result = try_create(cache, call);
+    answer(cache, call, call.arg(1), result, reply)
+}
+
+fn try_create(cache: &mut Cache, call: &Call<'_>) -> Result<()> {
     if cache.is_clustered() {
         return Err(CommandError::text("ERR FT.CREATE is not supported in cluster mode; use a standalone server"));
     }
     let words = words(call);
     if find(cache, call, words[1]).is_some() {
-        return if call.is(&CREATE) { fail("Index already exists".into()) } else { Ok(reply.ok()) };
+        return if call.is(&CREATE) { fail("Index already exists".into()) } else { Ok(()) };
     }
     check_name(words[1])?;
     require(cache.shards.all_indexes().len() < INDEXES_MAX, || {
@@ -48,7 +53,6 @@ pub fn create(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Resu
     propagate(cache, call, &CREATE_IF_NEW, &words[1..]);
     cache.shards.add_index(call.keyspace, &index);
     start_build(cache, &*index);
-    reply.ok();
     Ok(())
 }
 
@@ -64,6 +68,11 @@ pub const ALTER_IF_NEW: Spec =
     Spec { name: "ft._alterifnx", summary: "Like FT.ALTER, but skips the fields that exist.", ..ALTER };
 
 pub fn alter(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<()> {
+    let result = try_alter(cache, call);
+    answer(cache, call, call.arg(1), result, reply)
+}
+
+fn try_alter(cache: &mut Cache, call: &Call<'_>) -> Result<()> {
     let (index, words) = (open(cache, call, call.arg(1))?, words(call));
     let (mut args, field_count) = (Args(&words[2..]), index.schema().fields.len());
     if args.take("SKIPINITIALSCAN") {
@@ -81,7 +90,6 @@ pub fn alter(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Resul
         cache.shards.rebuild_index(&*index);
         start_build(cache, &*index);
     }
-    reply.ok();
     Ok(())
 }
 
@@ -100,6 +108,11 @@ pub const ALIAS_UPDATE: Spec =
     Spec { name: "ft.aliasupdate", summary: "Adds an alias, or moves it from another index.", ..ALIAS_ADD };
 
 pub fn add_alias(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<()> {
+    let result = try_add_alias(cache, call);
+    answer(cache, call, call.arg(2), result, reply)
+}
+
+fn try_add_alias(cache: &mut Cache, call: &Call<'_>) -> Result<()> {
     let (alias, name) = (call.arg(1), call.arg(2));
     if find(cache, call, name).is_none_or(|index| index.name() != name) {
         return fail("Unknown index name (or name is an alias itself)".into());
@@ -107,7 +120,7 @@ pub fn add_alias(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> R
     let (index, owner) = (open(cache, call, name)?, find(cache, call, alias));
     check_name(alias)?;
     match &owner {
-        Some(_) if call.is(&ALIAS_ADD_IF_NEW) => return Ok(reply.ok()),
+        Some(_) if call.is(&ALIAS_ADD_IF_NEW) => return Ok(()),
         Some(owner) if call.is(&ALIAS_ADD) || owner.name() == alias => return fail("Alias already exists".into()),
         Some(owner) => cache.check_prefixes(call, &owner.coverage().prefixes, false)?,
         None => {}
@@ -117,7 +130,6 @@ pub fn add_alias(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> R
     owner.iter().for_each(|owner| owner.definition().aliases.retain(|it| it != alias));
     index.definition().aliases.push(alias.to_vec());
     propagate(cache, call, if call.is(&ALIAS_UPDATE) { &ALIAS_UPDATE } else { &ALIAS_ADD_IF_NEW }, &[alias, name]);
-    reply.ok();
     Ok(())
 }
 
@@ -134,6 +146,19 @@ pub fn delete_alias(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         propagate(cache, call, &ALIAS_DEL_IF_EXISTS, &[alias]);
     } else if call.is(&ALIAS_DEL) {
         return fail("Alias does not exist".into());
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// A primary may be Redis, with features that Pinion refuses. A refusal loses no data, so replication goes on.
+fn answer(cache: &mut Cache, call: &Call<'_>, name: &[u8], result: Result<()>, reply: &mut Reply<'_>) -> Result<()> {
+    match result {
+        Err(error) if cache.is_replicated(call) => {
+            let example = || format!("\"{}\": {}", name.escape_ascii(), error.as_str().escape_debug());
+            cache.incidents().note(Incident::IndexChangeSkipped, example);
+        }
+        other => other?,
     }
     reply.ok();
     Ok(())

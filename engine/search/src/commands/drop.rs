@@ -41,7 +41,9 @@ pub const DROP_IF_EXISTS: Spec =
     Spec { name: "ft._dropifx", summary: "Like FT.DROP, but a missing index is no error.", ..DROP };
 
 pub fn drop_index(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome> {
-    if (call.is(&DROP_INDEX_IF_EXISTS) || call.is(&DROP_IF_EXISTS)) && find(cache, call, call.arg(1)).is_none() {
+    if find(cache, call, call.arg(1)).is_none() {
+        // Clients compare the text, which has a capital I only here.
+        require(call.is(&DROP_INDEX_IF_EXISTS) || call.is(&DROP_IF_EXISTS), || "Unknown Index name".into())?;
         reply.ok();
         return Ok(Outcome::Done);
     }

@@ -3,7 +3,6 @@
 //! The scans collect their best documents in one ordered map, so each can skip what another has already beaten. A scan
 //! that finds the map locked keeps its documents for its next try, and waits only to save a document that is changing.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -16,7 +15,7 @@ use super::locked;
 use crate::memory::Charge;
 use crate::plan::Plan;
 use crate::query::{Relevance, postings};
-use crate::value::{Fields, Row, Value};
+use crate::value::{Fields, Rank, Row};
 
 /// The memory of a row in the map besides its own, in nodes that are about half full.
 const ENTRY_BYTES: usize = 2 * size_of::<Rank>() + size_of::<Row>();
@@ -41,14 +40,6 @@ pub struct Execution {
     radius: AtomicU64,
     error: OnceLock<CommandError>,
     has_ended: AtomicBool,
-}
-
-/// The position of a document in a result. No two documents have the same.
-#[derive(Clone, Debug)]
-pub struct Rank {
-    pub value: Value,
-    pub is_descending: bool,
-    pub serial: u64,
 }
 
 impl Execution {
@@ -92,6 +83,11 @@ impl Execution {
             return found.clear();
         }
         for (rank, row) in found.drain(..) {
+            let folding = self.plan.pipeline.as_ref().filter(|pipeline| pipeline.early.folds);
+            if let Some((pipeline, group)) = folding.and_then(|pipeline| Some((pipeline, rows.get_mut(&rank)?))) {
+                pipeline.fold(group, &row);
+                continue;
+            }
             let added = self.charge.add(ENTRY_BYTES + row.held_bytes());
             rows.insert(rank, row);
             match (rows.len() > self.plan.kept_count()).then(|| rows.pop_last()).flatten() {
@@ -164,25 +160,3 @@ impl Execution {
         self.error.get().is_some()
     }
 }
-
-impl Ord for Rank {
-    fn cmp(&self, other: &Rank) -> Ordering {
-        let by_serial =
-            if self.is_descending { other.serial.cmp(&self.serial) } else { self.serial.cmp(&other.serial) };
-        self.value.compare_for_sort(&other.value, self.is_descending).then(by_serial)
-    }
-}
-
-impl PartialOrd for Rank {
-    fn partial_cmp(&self, other: &Rank) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Rank {
-    fn eq(&self, other: &Rank) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Rank {}

@@ -147,8 +147,8 @@ impl Index for SearchIndex {
         [saved, definition.commands.clone()].concat()
     }
 
-    fn new_part(self: Arc<Self>) -> Box<dyn IndexPart> {
-        Box::new(Part::new(self))
+    fn new_part(self: Arc<Self>, can_evict: bool) -> Box<dyn IndexPart> {
+        Box::new(Part::new(self, !can_evict))
     }
 
     fn queries(&self) -> QueryCounts {

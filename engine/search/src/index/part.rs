@@ -35,13 +35,13 @@ pub struct Part {
 }
 
 impl Part {
-    pub fn new(index: Arc<SearchIndex>) -> Part {
+    pub fn new(index: Arc<SearchIndex>, wants_terms: bool) -> Part {
         Part {
             contents: Contents::new(index.schema()),
             index,
             scans: VecDeque::new(),
             is_complete: false,
-            wants_terms: false,
+            wants_terms,
             has_terms: false,
             deleted_from: 0,
         }

@@ -15,7 +15,7 @@ use interface::CommandError;
 use keyspace::{BYTES_PER_WORK, Items, LOOKUP_WORK};
 
 use super::contents::Contents;
-use super::execution::{Execution, Rank};
+use super::execution::Execution;
 use crate::args::Result;
 use crate::document::Document;
 use crate::pipeline::SCORE;
@@ -24,7 +24,7 @@ use crate::query::postings::Posting;
 use crate::query::{Access, Candidate, Nearest};
 use crate::schema::Kind;
 use crate::text;
-use crate::value::{Fields, Row, Value};
+use crate::value::{Fields, Rank, Row, Value};
 
 /// One turn of an access finds at most this many documents, or scans one page of vectors.
 const TURN_DOCUMENTS: usize = 16;
@@ -241,7 +241,15 @@ impl Scan {
         let score = (document.expires_at_ms > candidate.now_ms).then(|| candidate.score(&plan.query.root)).flatten();
         let Some(score) = score.filter(is_near).filter(|_| candidate.exists(self.ban_count)) else { return work.get() };
         let score = plan.schema.score * if plan.query.has_text { score } else { 1.0 };
-        match self.row_of(&candidate, score) {
+        let row = match plan.pipeline.as_ref().filter(|_| plan.query.nearest.is_none()) {
+            Some(pipeline) => self.fields_of(&candidate, score).and_then(|fields| {
+                candidate
+                    .spend(4 * LOOKUP_WORK + pipeline.early.operations * (1 + fields.held_bytes() / BYTES_PER_WORK));
+                pipeline.begin(fields, document.serial)
+            }),
+            None => self.row_of(&candidate, score),
+        };
+        match row {
             Ok(Some(found)) => {
                 if plan.pipeline.is_none() && plan.layout.has_fields {
                     self.unread.insert(id);
@@ -249,6 +257,7 @@ impl Scan {
                 self.found.push(found);
                 self.execution.merge(&mut self.found, &mut self.cutoff);
             }
+            Ok(None) if plan.pipeline.is_some() => return work.get(),
             Ok(None) => {}
             Err(error) => self.execution.fail(error),
         }
@@ -275,6 +284,14 @@ impl Scan {
         if self.cutoff.as_ref().is_some_and(|cutoff| rank > *cutoff) {
             return Ok(None);
         }
+        candidate.spend(2 * LOOKUP_WORK);
+        let (key, fields) = (Some(Bytes::copy_from_slice(candidate.document.key())), self.fields_of(candidate, score)?);
+        Ok(Some((rank, Row { key, serial, score, sort_key, fields })))
+    }
+
+    /// The distances of a matching document, and the values that a pipeline needs.
+    fn fields_of(&self, candidate: &Candidate<'_>, score: f64) -> Result<Fields> {
+        let plan = &*self.execution.plan;
         let distance =
             |(vector, name): &(usize, Bytes)| Some((name.clone(), Value::Number(self.distances[*vector].get()?)));
         let mut fields = Fields(plan.distances.iter().filter_map(distance).collect());
@@ -282,11 +299,7 @@ impl Scan {
             fields.0.extend(pipeline.adds_scores.then(|| (Bytes::from_static(SCORE), Value::Number(score))));
             load(candidate, plan, &mut fields)?;
         }
-        candidate.spend(2 * LOOKUP_WORK);
-        Ok(Some((
-            rank,
-            Row { key: Some(Bytes::copy_from_slice(candidate.document.key())), serial, score, sort_key, fields },
-        )))
+        Ok(fields)
     }
 }
 

@@ -82,6 +82,10 @@ enum Operation {
 }
 
 impl Expression {
+    pub fn operation_count(&self) -> usize {
+        self.operations.len()
+    }
+
     pub fn parse(text: &[u8]) -> Result<Expression> {
         require(text.len() <= EXPRESSION_BYTES_MAX, || {
             format!("ERR the expression exceeds {EXPRESSION_BYTES_MAX} bytes")

@@ -1,5 +1,6 @@
 //! The steps of FT.AGGREGATE, which turn the rows of the matching documents into those of the reply.
 
+mod early;
 mod expression;
 mod reducer;
 
@@ -8,6 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use keyspace::{BYTES_PER_WORK, Stepper};
 
+use self::early::Early;
 use self::expression::Expression;
 use self::reducer::Reducer;
 use crate::args::{Args, Result, fail, quoted, require};
@@ -29,6 +31,7 @@ pub struct Pipeline {
     loads_all: bool,
     pub adds_scores: bool,
     steps: Vec<Step>,
+    pub early: Early,
 }
 
 enum Step {
@@ -118,11 +121,26 @@ impl Pipeline {
         Ok((loads, self.loads_all))
     }
 
-    /// Runs the steps. Returns the number of rows that there would be without MAX and LIMIT at the end.
-    pub fn run(&self, rows: &mut VecDeque<Row>, charge: &Charge, stepper: &Stepper<'_>) -> Result<usize> {
-        let mut total = rows.len();
-        for (at, step) in self.steps.iter().enumerate() {
+    /// Runs the steps after the early ones, which `total` documents have passed. Returns the number of rows that there
+    /// would be without MAX and LIMIT at the end.
+    pub fn run(
+        &self,
+        rows: &mut VecDeque<Row>,
+        mut total: usize,
+        charge: &Charge,
+        stepper: &Stepper<'_>,
+    ) -> Result<usize> {
+        for (at, step) in self.steps.iter().enumerate().skip(self.early.step_count) {
             match step {
+                Step::Group(..) if self.early.folds && at == self.early.step_count => {
+                    for row in rows.iter_mut() {
+                        stepper.spend(4 * row.fields.0.len());
+                        charge.release(row.held_bytes());
+                        self.finish_group(row);
+                        charge.add(row.held_bytes())?;
+                    }
+                    total = rows.len();
+                }
                 Step::Apply(expression, name) => rows.iter_mut().try_for_each(|row| {
                     let (value, before_bytes) = (expression.evaluate(&row.fields, stepper)?, row.held_bytes());
                     row.fields.set(name, value);

@@ -5,7 +5,7 @@ use keyspace::Stepper;
 
 use super::property;
 use crate::args::{Args, Result, quoted, require, unsupported};
-use crate::value::{Row, Value};
+use crate::value::{Fields, Row, Value};
 
 pub struct Reducer {
     function: Function,
@@ -64,6 +64,33 @@ impl Reducer {
         self.input.iter().chain(order)
     }
 
+    /// True if it can work with `partial`, `fold` and `finish` instead of `reduce`.
+    pub fn can_fold(&self) -> bool {
+        matches!(self.function, Function::Count | Function::Sum | Function::Min | Function::Max | Function::Average)
+    }
+
+    /// The partial result of one row: a number, and how many numbers it stands for.
+    pub fn partial(&self, fields: &Fields) -> Value {
+        let number = self.input.as_ref().map_or(Some(1.0), |input| fields.get(input).as_number());
+        Value::List(vec![Value::Number(number.unwrap_or(0.0)), Value::Number(u8::from(number.is_some()).into())])
+    }
+
+    /// Adds one partial result to another.
+    pub fn fold(&self, partial: &mut Value, more: &Value) {
+        let ([number, count], [more, more_count]) = (numbers_of(partial), numbers_of(more));
+        let number = match self.function {
+            Function::Min if count > 0.0 && more_count > 0.0 => number.min(more),
+            Function::Max if count > 0.0 && more_count > 0.0 => number.max(more),
+            _ => number + more,
+        };
+        *partial = Value::List(vec![Value::Number(number), Value::Number(count + more_count)]);
+    }
+
+    pub fn finish(&self, partial: &Value) -> Value {
+        let [number, count] = numbers_of(partial);
+        Value::Number(if matches!(self.function, Function::Average) { number / count.max(1.0) } else { number })
+    }
+
     /// A group has at least one row.
     pub fn reduce(&self, rows: &[Row], stepper: &Stepper<'_>) -> Value {
         let Some(input) = &self.input else { return Value::Number(rows.len() as f64) };
@@ -103,6 +130,11 @@ impl Reducer {
             }
         })
     }
+}
+
+fn numbers_of(partial: &Value) -> [f64; 2] {
+    let Value::List(numbers) = partial else { return [0.0; 2] };
+    [0, 1].map(|at| numbers[at].as_number().unwrap_or(0.0))
 }
 
 fn sorted<'a>(values: impl Iterator<Item = &'a Value>, stepper: &Stepper<'_>) -> Vec<&'a Value> {

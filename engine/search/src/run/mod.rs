@@ -307,14 +307,14 @@ fn prepare(cache: &mut Cache, index: &SearchIndex, plan: &Plan, is_at_once: bool
 fn arrange(execution: &Execution, stepper: &Stepper<'_>) -> Result<Arranged> {
     let (plan, charge) = (&execution.plan, &*execution.charge);
     let mut rows = VecDeque::from(Vec::from_iter(execution.take_rows().inspect(|_| stepper.spend(4))));
+    let total = if plan.query.nearest.is_some() { rows.len() } else { execution.total.load(Relaxed) };
     if let Some(pipeline) = &plan.pipeline {
-        let total = pipeline.run(&mut rows, charge, stepper);
+        let total = pipeline.run(&mut rows, total, charge, stepper);
         if total.is_err() {
             pipeline::slice(&mut rows, 0, 0, charge, stepper);
         }
         return Ok((total?, rows));
     }
-    let total = if plan.query.nearest.is_some() { rows.len() } else { execution.total.load(Relaxed) };
     if plan
         .query
         .nearest

@@ -49,6 +49,7 @@ fn aliases_and_added_fields_survive_a_snapshot() {
         ("SWAPDB 0 3", "+OK"),
         ("DEBUG RELOAD", "+OK"),
         ("FT.INFO i", "-Unknown index name"),
+        ("FT.DROPINDEX i", "-Unknown Index name"),
         ("SELECT 3", "+OK"),
         ("FT.SEARCH books @exact:{cats} NOCONTENT", "[:1 'b:3']"),
         ("FT.SEARCH books @more:{x} DIALECT 2", "-Unknown field at offset 0 near more"),

@@ -165,6 +165,8 @@ fn a_large_query_gives_the_same_result_in_steps_and_at_once() {
     assert!(in_steps.starts_with("[:3003 'b:n"), "{in_steps}");
     rig.check(&[("MULTI", "+OK"), (query, "+QUEUED"), ("EXEC", &format!("[{in_steps}]"))]);
     rig.check(&[("EVAL 'return redis.call(\"FT.SEARCH\", \"i\", \"dog\", \"LIMIT\", 0, 0)' 0", "[:3003]")]);
+    // On several cores, the query would not have begun.
+    let mut rig = rig.alone();
     let mut query = rig.begin(query);
     let first = rig.switch_client();
     rig.check(&[("FLUSHALL", "+OK")]);
@@ -190,6 +192,24 @@ fn what_is_unsupported_or_too_large_is_refused_by_name() {
         ("FT.SEARCH i @tags:{a-b} DIALECT 2", "-Syntax error at offset 8 near -b}"),
         ("FT.CREATE j SCHEMA g GEO", "-ERR Pinion does not support GEO fields"),
     ]);
+}
+
+#[test]
+fn counting_and_cutting_aggregations_hold_only_their_results() {
+    let mut rig = rig::Rig::with(&[("maxmemory", "100mb")]);
+    rig.check(&[("FT.CREATE i SCHEMA n NUMERIC t TAG", "+OK")]);
+    (0..1000).for_each(|n| drop(rig.run(&format!("HSET {n} n {} t {} text {}", n / 2, n % 2, "x".repeat(10_000)))));
+    let mut run = |steps: &str| rig.run(&format!("FT.AGGREGATE i * LOAD 2 text __key {steps}"));
+    let reducers =
+        "REDUCE COUNT 0 AS c REDUCE MIN 1 n AS a REDUCE MAX 1 n AS b REDUCE AVG 1 n AS m REDUCE MIN 1 text AS z";
+    assert_eq!(
+        run(&format!("FILTER '@n > 9 && @t == \"1\"' GROUPBY 1 @t {reducers}")),
+        "[:1 ['t' '1' 'c' '490' 'a' '10' 'b' '499' 'm' '254.5' 'z' '0']]"
+    );
+    for (steps, key) in [("SORTBY 2 @n DESC MAX 1", 998), ("SORTBY 2 @n DESC LIMIT 1 1", 999), ("LIMIT 5 1", 5)] {
+        let reply = run(steps);
+        assert!(reply.starts_with("[:1000 ") && reply.contains(&format!("'__key' '{key}'")), "{steps}");
+    }
 }
 
 #[test]

@@ -169,9 +169,8 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         SsdFull | SsdBusy | SsdOversized | SsdIndexFull | SsdRefused => log_ssd_loss(incident, *count, example),
         Incident::SsdIndexed => warn!("documents of search indexes do not go to the SSD tier: {count} evicted"),
         Incident::SsdExpirySkipped => warn!("too many SSD keys have a TTL: no `expired` event for {count}"),
-        Incident::SsdScanIncomplete => {
-            warn!("a SCAN may have missed keys, since too many left the SSD meanwhile{more}")
-        }
+        Incident::SsdScanIncomplete => warn!("a SCAN or a new index may lack keys: too many left the SSD{more}"),
+        Incident::IndexChangeSkipped => warn!("skipped a replicated change of the search index {example}{more}"),
         Incident::RequestTooLong => warn!("-OOM for a request from {example}: it is too large for maxmemory{more}"),
         Incident::TooManyClients => warn!("maxclients ({}) is reached: refused {example}{more}", settings.maxclients),
         Incident::Protected => {

@@ -17,7 +17,7 @@ const OTHER_ID: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const MARK: &str = "0123456789012345678901234567890123456789";
 
 /// Commands, separated by semicolons, as a replication stream.
-fn stream_of(commands: &str) -> Vec<u8> {
+pub fn stream_of(commands: &str) -> Vec<u8> {
     let encode = |command: &str| redis::Cmd::new().arg(Vec::from_iter(command.split(' '))).get_packed_command();
     commands.split(';').flat_map(encode).collect()
 }

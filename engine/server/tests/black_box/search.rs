@@ -6,6 +6,7 @@ use redis::{Connection, Value};
 use testkit::{Server, path_text, query, run, wait_for_field, wait_for_reply, wait_until_loaded};
 
 use crate::data_files::{AOF, SAVE};
+use crate::replica_link::stream_of;
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 doc: SCHEMA n NUMERIC";
 const DOCUMENT_BYTES: usize = 4000;
@@ -63,6 +64,32 @@ fn an_index_survives_a_restart_a_full_sync_and_a_failover() {
 }
 
 #[test]
+fn a_full_server_without_eviction_answers_a_first_word_query_also_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = [&["--maxmemory", "32mb", "--maxmemory-policy", "noeviction"][..], &SAVE].concat();
+    let (server, mut client) = Server::start_in(directory.path(), &flags);
+    assert_eq!(run(&mut client, "FT.CREATE i SCHEMA t TEXT"), "ok");
+    let text = |number: u32| (0..100).fold("hello".to_owned(), |text, word| format!("{text} w{number}x{word}"));
+    let mut write = |number: &u32| redis::cmd("HSET").arg(number).arg("t").arg(text(*number)).exec(&mut client).is_ok();
+    let expected = format!("array([int({})])", (0..).take_while(&mut write).count());
+    assert_eq!(run(&mut client, "FT.SEARCH i hello LIMIT 0 0"), expected);
+    server.stop();
+    let (_server, mut client) = Server::start_in(directory.path(), &flags);
+    wait_until_loaded(&mut client);
+    assert_eq!(run(&mut client, "FT.SEARCH i hello LIMIT 0 0"), expected);
+}
+
+#[test]
+fn a_replicated_definition_that_is_refused_is_skipped_with_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let commands = "FT._CREATEIFNX g SCHEMA g GEO;FT._ALTERIFNX g SCHEMA ADD t TAG;FT.ALIASUPDATE a g;SET k v";
+    std::fs::write(directory.path().join("appendonly.aof"), stream_of(commands)).unwrap();
+    let (mut server, mut client) = Server::start_in(directory.path(), &AOF);
+    wait_for_reply(&mut client, "EXISTS k", |reply| reply == "int(1)");
+    assert!(server.log_line("skipped a replicated change").contains("does not support GEO"));
+}
+
+#[test]
 fn with_an_ssd_tier_the_index_has_exactly_the_keys_that_exist() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());
@@ -70,8 +97,10 @@ fn with_an_ssd_tier_the_index_has_exactly_the_keys_that_exist() {
     let flags = [&flags[..], &["--l2-queue-us", "1000000"], &SAVE].concat();
     let (server, mut client) = Server::start_in(directory.path(), &flags);
     // The documents go to the SSD before they have an index.
-    store(&mut client, "doc:", 0..500);
-    store(&mut client, "filler:", 0..20_000);
+    for round in 0..5 {
+        store(&mut client, "doc:", 100 * round..100 * (round + 1));
+        store(&mut client, "filler:", 4000 * round..4000 * (round + 1));
+    }
     let before = existing(&mut client, 0..500);
     assert_eq!(run(&mut client, CREATE), "ok");
     assert_eq!(found(&mut client), before);

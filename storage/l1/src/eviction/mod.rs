@@ -186,6 +186,11 @@ impl Policy {
         }
     }
 
+    /// True if any key may be evicted.
+    pub fn evicts_all_keys(self) -> bool {
+        self.scope() == Scope::All
+    }
+
     pub(crate) const fn scope(self) -> Scope {
         match self {
             Policy::NoEviction => Scope::Nothing,

@@ -32,7 +32,7 @@ impl ReplicaLink {
             let (info, name) = (link.receive_raw()?, name.escape_ascii());
             match info
                 .strip_prefix(b"-")
-                .map_or_else(|| cache::load_index(info), |it| Err(it.escape_ascii().to_string()))
+                .map_or_else(|| cache::load_index(info), |it| Err(it.trim_ascii().escape_ascii().to_string()))
             {
                 Ok(index) => {
                     distributor.index(0, &index.save());
