@@ -109,7 +109,7 @@ fn an_aggregation_runs_its_steps_in_order() {
             "[:1 ['l' ['-1.5' '1999' '2005'] 'm' '1999']]",
         ),
         ("FT.AGGREGATE i * GROUPBY 1 @year SORTBY 1 @title", "-Property `title` not loaded nor in schema"),
-        ("FT.AGGREGATE i * APPLY @title+1 AS x", "-Could not convert `Running with the Dogs` to a number"),
+        ("FT.AGGREGATE i @title:runs VERBATIM APPLY @title+1 AS x", "-Could not convert `A dog runs` to a number"),
     ]);
 }
 
