@@ -40,30 +40,30 @@ const OPERATORS: [(&str, u8, Operator); 14] = [
 
 #[derive(Clone, Copy)]
 enum Function {
-    OfValue(fn(&Value) -> bool),
-    OfNumber(fn(f64) -> f64),
-    OfText(fn(&[u8]) -> Value),
-    OfTexts(fn(&[u8], &[u8]) -> bool),
+    Test(fn(&Value) -> bool),
+    Numeric(fn(f64) -> f64),
+    Textual(fn(&[u8]) -> Value),
+    TextTest(fn(&[u8], &[u8]) -> bool),
 }
 
 const FUNCTIONS: [(&str, Function); 15] = [
-    ("exists", Function::OfValue(|value| !matches!(value, Value::Null))),
-    ("abs", Function::OfNumber(f64::abs)),
-    ("ceil", Function::OfNumber(f64::ceil)),
-    ("floor", Function::OfNumber(f64::floor)),
-    ("sqrt", Function::OfNumber(f64::sqrt)),
-    ("exp", Function::OfNumber(f64::exp)),
-    ("log", Function::OfNumber(f64::ln)),
-    ("log2", Function::OfNumber(f64::log2)),
-    ("to_number", Function::OfNumber(|number| number)),
-    ("to_str", Function::OfText(Value::text)),
-    ("lower", Function::OfText(|text| Value::text(&text.to_ascii_lowercase()))),
-    ("upper", Function::OfText(|text| Value::text(&text.to_ascii_uppercase()))),
-    ("strlen", Function::OfText(|text| Value::Number(text.len() as f64))),
-    ("startswith", Function::OfTexts(<[u8]>::starts_with)),
+    ("exists", Function::Test(|value| !matches!(value, Value::Null))),
+    ("abs", Function::Numeric(f64::abs)),
+    ("ceil", Function::Numeric(f64::ceil)),
+    ("floor", Function::Numeric(f64::floor)),
+    ("sqrt", Function::Numeric(f64::sqrt)),
+    ("exp", Function::Numeric(f64::exp)),
+    ("log", Function::Numeric(f64::ln)),
+    ("log2", Function::Numeric(f64::log2)),
+    ("to_number", Function::Numeric(|number| number)),
+    ("to_str", Function::Textual(Value::text)),
+    ("lower", Function::Textual(|text| Value::text(&text.to_ascii_lowercase()))),
+    ("upper", Function::Textual(|text| Value::text(&text.to_ascii_uppercase()))),
+    ("strlen", Function::Textual(|text| Value::Number(text.len() as f64))),
+    ("startswith", Function::TextTest(<[u8]>::starts_with)),
     (
         "contains",
-        Function::OfTexts(|text, part| String::from_utf8_lossy(text).contains(&*String::from_utf8_lossy(part))),
+        Function::TextTest(|text, part| String::from_utf8_lossy(text).contains(&*String::from_utf8_lossy(part))),
     ),
 ];
 
@@ -108,10 +108,10 @@ impl Expression {
                     let (right, left) = (pop(), pop());
                     apply(*operator, &left, &right)?
                 }
-                Operation::Call(Function::OfValue(function)) => Some(truth(function(&pop()))),
-                Operation::Call(Function::OfNumber(function)) => number_of(&pop())?.map(function).map(Value::Number),
-                Operation::Call(Function::OfText(function)) => pop().as_text().map(|text| function(&text)),
-                Operation::Call(Function::OfTexts(function)) => {
+                Operation::Call(Function::Test(function)) => Some(truth(function(&pop()))),
+                Operation::Call(Function::Numeric(function)) => number_of(&pop())?.map(function).map(Value::Number),
+                Operation::Call(Function::Textual(function)) => pop().as_text().map(|text| function(&text)),
+                Operation::Call(Function::TextTest(function)) => {
                     pop().as_text().zip(pop().as_text()).map(|(second, first)| truth(function(&first, &second)))
                 }
             };
@@ -193,10 +193,10 @@ impl Parser<'_> {
             return self.expect(")");
         } else if self.take("!") {
             self.operand_with_operators(u8::MAX, depth + 1)?;
-            Operation::Call(Function::OfValue(|value| !is_true(value)))
+            Operation::Call(Function::Test(|value| !is_true(value)))
         } else if self.take("-") {
             self.operand_with_operators(u8::MAX, depth + 1)?;
-            Operation::Call(Function::OfNumber(|number| -number))
+            Operation::Call(Function::Numeric(|number| -number))
         } else if self.take("@") {
             let name = Bytes::from(text::take_word(&mut self.rest));
             self.expression.properties.push(name.clone());
@@ -238,7 +238,7 @@ impl Parser<'_> {
             return unsupported(&format!("the function {}", quoted(word)));
         };
         self.operand_with_operators(0, depth + 1)?;
-        if matches!(function, Function::OfTexts(_)) {
+        if matches!(function, Function::TextTest(_)) {
             self.expect(",")?;
             self.operand_with_operators(0, depth + 1)?;
         }

@@ -225,7 +225,7 @@ impl Run {
     fn settle(&mut self) -> Result<(), String> {
         let mut idle_count = 0;
         self.until("the servers do not come to rest", |run| {
-            let is_sending = (0..run.unsent.len()).fold(false, |is_sending, core| run.deliver(core) || is_sending);
+            let is_sending = (0..run.unsent.len()).filter(|core| run.deliver(*core)).count() > 0;
             let is_waiting = run.servers[0].iter_mut().any(|core| {
                 let connections = &mut core.core().connections;
                 connections.slots().any(|at| connections.at(at).is_some_and(|it| reactor::wait_of(it, false).is_some()))
