@@ -32,6 +32,7 @@ fn a_replica_of_redis_syncs_and_resumes_after_a_disconnect() {
         run(&mut redis, "CLIENT KILL TYPE replica");
         run(&mut redis, "SET soon 1 PX 1");
     }
+    testkit::wait_for_reply(&mut redis, "GET soon", |reply| reply == "nil");
     assert_eq!(run(&mut redis, "WAIT 1 60000"), "int(1)");
     let found = ["GET counter", "LRANGE log 0 -1", "GET rounds", "GET soon"].map(|command| run(&mut client, command));
     assert_eq!(
