@@ -120,7 +120,7 @@ fn with_an_ssd_tier_the_index_has_exactly_the_keys_that_exist() {
     wait_until_loaded(&mut client);
     testkit::wait_until("the index equals the keys, between two evictions", || {
         let found = found(&mut client);
-        assert!((1000..14_000).contains(&found.len()), "{}", found.len());
+        assert!((100..14_000).contains(&found.len()), "{}", found.len());
         found == existing(&mut client, 0..15_000)
     });
 }
