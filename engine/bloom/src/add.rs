@@ -217,7 +217,7 @@ fn add_all(
         };
         is_counted = true;
         match result {
-            // A replica must not go on without an item that its primary has.
+            // A replica must not continue without an item that its primary has.
             Err(error) if error == CommandError::NO_ROOM && dataset.is_replaying() => return Err(error),
             result => results.borrow_mut().extend(result.err().map(Err)),
         }

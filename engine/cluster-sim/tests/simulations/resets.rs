@@ -90,7 +90,7 @@ fn a_node_whose_disk_is_full_while_it_joins_or_resets_goes_on_afterwards() {
             members[1].ask(&command);
             cluster_sim::wait_until("the disk fails", || server.log().matches("takes no part in its").count() > count);
             server.process.host().with(|host| host.is_full = false);
-            cluster_sim::wait_until("it goes on", || server.log().matches("can be written again").count() > count);
+            cluster_sim::wait_until("it resumes", || server.log().matches("can be written again").count() > count);
             if count == 0 {
                 members[1].wait_for_reply("CLUSTER INFO", |info| !info.contains("cluster_voters:0"));
                 join(&members);

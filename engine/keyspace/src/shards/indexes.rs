@@ -204,7 +204,7 @@ impl Shards {
         });
     }
 
-    /// True if a held core cannot go on building an index for lack of memory.
+    /// True if a held core cannot continue building an index for lack of memory.
     pub fn lacks_room_for_index(&mut self, index: &dyn Index) -> bool {
         let mut lacks_room = false;
         self.for_each_held(|shards| {
@@ -350,7 +350,7 @@ impl Shards {
     }
 
     /// Documents from the SSD that cannot all fit would evict each other, and so be lost. They stay there instead.
-    /// A build goes on after writes are refused, so that a full server can rebuild its indexes after a restart.
+    /// A build continues after writes are refused, so that a full server can rebuild its indexes after a restart.
     fn has_room_to_build(&self, installed: &Installed) -> bool {
         installed.ssd_bytes <= self.memory.even_limit() && (self.is_replica || !self.memory.is_exhausted())
     }

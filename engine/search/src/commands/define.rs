@@ -151,7 +151,7 @@ pub fn delete_alias(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-/// A primary may be Redis, with features that Pinion refuses. A refusal loses no data, so replication goes on.
+/// A primary may be Redis, with features that Pinion refuses. A refusal loses no data, so replication continues.
 fn answer(cache: &mut Cache, call: &Call<'_>, name: &[u8], result: Result<()>, reply: &mut Reply<'_>) -> Result<()> {
     match result {
         Err(error) if cache.is_replicated(call) => {
