@@ -26,6 +26,8 @@ const SCANNED_KEYS: usize = 64;
 const AWAITED_MAX: usize = 8;
 /// A build reads a key this often if the disk is too slow, or the key finds no room.
 const READS_MAX: u8 = 16;
+/// The uses that keep an item under any eviction policy: the highest `Tuning::promotion_threshold`.
+const USES: usize = 3;
 /// About what a document takes in memory besides its key and value.
 const ENTRY_BYTES: usize = 200;
 
@@ -427,7 +429,7 @@ impl Shards {
             let key = self.key_of(keyspace, key);
             let is_reading = self.fetch(&key, false);
             // It counts as used, or else the next arrivals would evict it before anything that can go to the SSD.
-            let has_failed = self.get(&key).is_none() && !is_reading && self.needs_ssd_read(&key);
+            let has_failed = (0..USES).any(|_| self.get(&key).is_none()) && !is_reading && self.needs_ssd_read(&key);
             *failures += u8::from(has_failed);
             is_reading || has_failed && *failures < READS_MAX
         });
