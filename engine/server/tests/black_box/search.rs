@@ -12,13 +12,14 @@ const CREATE: &str = "FT.CREATE i PREFIX 1 doc: SCHEMA n NUMERIC";
 const DOCUMENT_BYTES: usize = 4000;
 
 fn store(client: &mut Connection, prefix: &str, numbers: Range<u32>) {
+    store_sized(client, prefix, numbers, DOCUMENT_BYTES);
+}
+
+fn store_sized(client: &mut Connection, prefix: &str, numbers: Range<u32>, bytes: usize) {
     for chunk in Vec::from_iter(numbers).chunks(50) {
         let mut pipe = redis::pipe();
         for number in chunk {
-            pipe.hset_multiple(
-                format!("{prefix}{number}"),
-                &[("n", number.to_string()), ("text", "x".repeat(DOCUMENT_BYTES))],
-            );
+            pipe.hset_multiple(format!("{prefix}{number}"), &[("n", number.to_string()), ("text", "x".repeat(bytes))]);
         }
         pipe.exec(client).expect("the server answers");
     }
@@ -94,17 +95,17 @@ fn with_an_ssd_tier_the_index_has_exactly_the_keys_that_exist() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());
     let flags = ["--maxmemory", "48mb", "--l2-path", path, "--l2-size", "256mb", "--l2-index-path", path];
-    let flags = [&flags[..], &["--l2-queue-us", "1000000"], &SAVE].concat();
+    let flags = [&flags[..], &["--l2-queue-us", "1000000", "--threads", "4"], &SAVE].concat();
     let (server, mut client) = Server::start_in(directory.path(), &flags);
     // The documents go to the SSD before they have an index.
     for round in 0..5 {
-        store(&mut client, "doc:", 20 * round..20 * (round + 1));
+        store_sized(&mut client, "doc:", 100 * round..100 * (round + 1), 700);
         store(&mut client, "filler:", 4000 * round..4000 * (round + 1));
     }
+    let before = existing(&mut client, 0..500);
     assert_eq!(run(&mut client, CREATE), "ok");
-    // The documents that arrive can evict others, before or after the query.
-    let (first, left) = (found(&mut client), existing(&mut client, 0..100));
-    assert!(left.len() > 50 && left.iter().all(|number| first.contains(number)), "{first:?} {left:?}");
+    assert_eq!(found(&mut client), before);
+    assert!(before.len() > 250, "{}", before.len());
 
     // These cannot all be in memory, so they stay where they are.
     let count: u64 = query(&mut client, "DBSIZE");
@@ -114,13 +115,13 @@ fn with_an_ssd_tier_the_index_has_exactly_the_keys_that_exist() {
     }
     assert_eq!(run(&mut client, "FT.DROPINDEX all"), "ok");
 
-    store(&mut client, "doc:", 500..15_000);
+    store_sized(&mut client, "doc:", 500..15_000, 700);
     server.stop();
     let (_server, mut client) = Server::start_in(directory.path(), &flags);
     wait_until_loaded(&mut client);
     testkit::wait_until("the index equals the keys, between two evictions", || {
         let found = found(&mut client);
-        assert!((100..14_000).contains(&found.len()), "{}", found.len());
+        assert!((1000..14_000).contains(&found.len()), "{}", found.len());
         found == existing(&mut client, 0..15_000)
     });
 }
