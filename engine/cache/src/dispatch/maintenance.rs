@@ -44,9 +44,14 @@ impl Cache {
             || self.shards.observers.is_journaled() && self.primary_role.is_stream_full()
     }
 
+    /// True in a cluster, where `sample` is needed every 100 ms even if nothing is going on.
+    pub fn is_clustered(&self) -> bool {
+        self.modes.any(cache_mode::CLUSTERED)
+    }
+
     /// True while something is going on that needs `sample` every 100 ms, even without requests.
     pub fn needs_sweeps(&self) -> bool {
-        self.modes.any(cache_mode::PASSING | cache_mode::CLUSTERED)
+        self.modes.any(cache_mode::PASSING)
             || self.pause.is_some()
             || self.flights.is_active()
             || self.shards.needs_sweeps()

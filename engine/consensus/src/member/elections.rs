@@ -10,6 +10,7 @@ use std::cmp::Ordering;
 use std::time::{Duration, Instant};
 
 use cluster::Deadline;
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::time::sleep;
@@ -94,9 +95,16 @@ impl Member {
             // Thanks to pre-votes, the term rises only while a majority is reachable.
             let elections = metrics.current_term.saturating_sub(calm.1);
             let is_following = metrics.current_leader.is_some_and(|leader| leader != current.id);
-            // openraft ticks five times per heartbeat. A follower needs that only to start an election.
-            let is_led = is_following && lock(&self.0.heard_at).elapsed() < self.election_lease() / 2;
-            current.raft.runtime_config().tick(!is_led);
+            let members = metrics.membership_config.membership();
+            let acked_at = current.acks.of_majority(members, current.id, metrics.current_term, Instant::now());
+            // openraft ticks five times per heartbeat. A follower needs that only to start an election, and a leader
+            // with a prompt majority sends its heartbeats from here.
+            let is_recent = |at: Instant| at.elapsed() < self.election_lease() / 2;
+            let is_led = is_following && is_recent(*lock(&self.0.heard_at));
+            let has_sent_heartbeat = metrics.state.is_leader()
+                && acked_at.is_some_and(is_recent)
+                && current.raft.trigger().heartbeat().now_or_never().is_some();
+            current.raft.runtime_config().tick(!is_led && !has_sent_heartbeat);
             let next = if elections >= 3 || elections >= 2 && self.stretch_for_disk() > stretch {
                 self.stretch_for_disk().max(stretch * 2).min(self.stretch_max())
             } else if stretch > 1 && is_following && measured_at.elapsed() >= self.within(MEASURE_EVERY) {
@@ -108,8 +116,6 @@ impl Member {
             } else {
                 stretch
             };
-            let members = metrics.membership_config.membership();
-            let acked_at = current.acks.of_majority(members, current.id, metrics.current_term, Instant::now());
             let is_late = metrics.state.is_leader() && acked_at.is_none_or(|at| at.elapsed() > self.election_lease());
             late_since = is_late.then(|| late_since.unwrap_or_else(Instant::now));
             let must_step_down = late_since.take_if(|since| since.elapsed() > self.timing().lease * stretch).is_some();

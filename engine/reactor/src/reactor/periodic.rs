@@ -40,8 +40,8 @@ pub struct Periodic {
     stand_in_requests: u64,
     /// The last sweep has found a reason for the next in 100 ms.
     is_active: bool,
-    /// Requests have made the last sweep due.
-    has_traffic: bool,
+    /// The last sweep has found work in progress, or requests have made it due.
+    is_busy: bool,
     /// Something other than requests has happened since the last sweep.
     has_events: bool,
     /// Receives the time of a tick at least once per sweep, before the tick serves anything.
@@ -63,8 +63,8 @@ impl Periodic {
     }
 
     /// True if the last sweep has found the core busy, so that the process's stats may change quickly.
-    pub fn is_active(&self) -> bool {
-        self.is_active || self.has_traffic
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
     }
 }
 
@@ -118,10 +118,11 @@ pub(super) fn next_sweep_us(core: &Core) -> u64 {
 
 /// Records a sweep that has just ended.
 pub(super) fn end_sweep(core: &mut Core) {
-    let (activity, is_active) = (activity(core), needs_sweeps(core));
+    let (activity, has_work) = (activity(core), needs_sweeps(core));
     let periodic = &mut core.periodic;
-    (periodic.is_active, periodic.has_events) = (is_active, false);
-    periodic.has_traffic = activity >= std::mem::replace(&mut periodic.sweep_activity, activity + SWEEP_REQUESTS);
+    (periodic.is_active, periodic.has_events) = (has_work || core.cache.is_clustered(), false);
+    let has_traffic = activity >= std::mem::replace(&mut periodic.sweep_activity, activity + SWEEP_REQUESTS);
+    periodic.is_busy = has_work || has_traffic;
 }
 
 /// True while something is going on that only sweeps advance, or that does not wake the core.

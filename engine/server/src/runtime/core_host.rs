@@ -95,7 +95,7 @@ impl Host for CoreHost {
         }
         publish(core, self.number, self.common.cpus[self.number], &self.stats);
         publish_tls(core, &self.live, &self.stats.handshakes);
-        if core.periodic.is_active() || core.cache.has_incidents() {
+        if core.periodic.is_busy() || core.cache.has_incidents() {
             self.stats.note_activity();
         }
         self.take_incidents(core);
