@@ -188,6 +188,16 @@ fn a_replica_that_lags_resumes_from_the_backlog_of_the_promoted_one() {
 }
 
 #[test]
+fn a_primary_is_replaced_although_its_slow_connections_keep_timing_out() {
+    simulated(|| {
+        let cluster = one_shard(Settings { lease: ms(2000), ..Settings::default() });
+        let node = primary(&cluster, true);
+        pass(&cluster, &[(node, Kind::Network(LinkFault::Delay(ms(1000)), 100), 0, 17_000)]);
+        assert_ne!(cluster.survey().shards[0][0], node);
+    });
+}
+
+#[test]
 fn a_leader_or_primary_whose_links_are_too_slow_for_leases_is_replaced() {
     simulated(|| {
         let cluster = one_shard(Settings::default());

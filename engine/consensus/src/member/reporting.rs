@@ -18,7 +18,7 @@ use crate::{report_codec, wire};
 
 /// Time allowed for the cores to apply a new view before the next report.
 const VIEW_APPLY_DELAY: Duration = Duration::from_millis(6);
-/// After this many consecutive late responses from the leader, this node's lease has expired.
+/// After this many late responses from one leader, with no grant in between, this node's lease has expired.
 const LATE_MAX: u32 = 3;
 
 /// Why the leader did not answer a report with a grant.
@@ -43,7 +43,7 @@ impl Current {
 impl Member {
     /// Reports to the leader and passes its grants to the cache. Returns the fatal error that stops it.
     pub(super) async fn run_reporter(&self) -> Error {
-        let (mut timing, mut late_count) = (self.timing(), 0);
+        let (mut timing, mut late_count, mut term) = (self.timing(), 0, 0);
         loop {
             let interruption = lock(&self.0.interruption).take();
             if let Some(why) = self.find_fault().or(interruption) {
@@ -62,11 +62,19 @@ impl Member {
             let unleased_for = sent.saturating_sub(*lock(&self.0.leased_until));
             let is_log_stuck = !unleased_for.is_zero() && self.store().busy_for() > timing.lease;
             let log_stall = is_log_stuck.then(|| unleased_for.min(self.store().busy_for()));
+            if std::mem::replace(&mut term, current.raft.metrics().borrow_watched().current_term) != term {
+                late_count = 0;
+            }
             // A node that hears no grant in time cannot serve, but its reports may arrive and prevent a failover.
             let link_stall = (late_count >= LATE_MAX && report.stale_for.is_some()).then_some(unleased_for);
             report.stall = report.stall.or(log_stall.or(link_stall).map(Stall::Disk));
             let answer = self.report(&current, &report, sent, timing).await;
-            late_count = if answer == Err(Unanswered::Late) { late_count + 1 } else { 0 };
+            late_count = match answer {
+                Ok(_) => 0,
+                Err(Unanswered::Late) => late_count + 1,
+                // Keep-alives time out on a slow link, and close its connections.
+                Err(Unanswered::Failed) => late_count,
+            };
             if late_count >= LATE_MAX && report.stale_for.is_none() && self.can_be_replaced() {
                 // The leader would keep choosing this restarted primary for its data, unless it falls silent.
                 let _ = timeout(timing.lease * 3 / 2, await_other_leader(&current)).await;
