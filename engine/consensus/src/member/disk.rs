@@ -4,7 +4,7 @@
 //! only what it had synced.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
@@ -17,6 +17,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(500);
 impl Member {
     /// Runs the tasks that need the log. Returns an error that no retry would end.
     pub(super) async fn run_with_disk(&self) -> Error {
+        let mut resumed_at: Option<Instant> = None;
         loop {
             let mut outcome = tokio::select! {
                 why = self.run_reporter() => Err(why),
@@ -24,17 +25,23 @@ impl Member {
                 ended = self.run_election_tuner() => ended,
             };
             let _lifecycle = self.0.lifecycle.lock().await;
+            // A primary that kept returning, only to fail on the same entry, would never be silent enough to be replaced.
+            let lease = self.timing().lease.max(self.known_view().lease());
+            let is_repeated = resumed_at.is_some_and(|at| at.elapsed() < lease * 2) && self.can_be_replaced();
+            let pause = if is_repeated { lease * 3 / 2 } else { Duration::ZERO };
             while let Err(error) = outcome {
-                if let Err(fatal) = self.await_disk(error).await {
+                if let Err(fatal) = self.await_disk(error, pause).await {
                     return fatal;
                 }
                 outcome = self.resume().await;
             }
+            resumed_at = Some(Instant::now());
         }
     }
 
-    /// Stops Raft, and waits until the file can be written. Returns `error` if it is not the disk's.
-    pub(super) async fn await_disk(&self, error: Error) -> Result<(), Error> {
+    /// Stops Raft, and waits until the file can be written, but at least for `pause`. Returns `error` if it is not the
+    /// disk's.
+    pub(super) async fn await_disk(&self, error: Error, pause: Duration) -> Result<(), Error> {
         if !error.is_of_disk() {
             return Err(error);
         }
@@ -43,7 +50,7 @@ impl Member {
         self.revoke();
         self.0.host.note_fault(Some(&error));
         self.stop_raft().await;
-        sleep(RETRY_EVERY).await;
+        sleep(RETRY_EVERY.max(pause)).await;
         while self.store().reopen(self.0.plan.path.clone()).await.is_err() {
             sleep(RETRY_EVERY).await;
         }

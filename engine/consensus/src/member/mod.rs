@@ -351,7 +351,7 @@ impl Member {
             loops.spawn(self.listen(listener)?);
         }
         while let Err(error) = self.resume().await {
-            self.await_disk(error).await?;
+            self.await_disk(error, Duration::ZERO).await?;
         }
         loops.spawn(self.clone().run_leader());
         loops.spawn(self.clone().run_health_exchange());

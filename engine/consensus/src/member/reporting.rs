@@ -109,7 +109,7 @@ impl Member {
         }
     }
 
-    fn can_be_replaced(&self) -> bool {
+    pub(super) fn can_be_replaced(&self) -> bool {
         self.known_view().replicas_of(self.0.plan.own).next().is_some()
     }
 
