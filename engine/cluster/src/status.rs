@@ -15,7 +15,7 @@ pub struct Status {
     pub has_copy: bool,
     /// For a replica: the time since it last heard from its primary; `None` if it never has.
     pub lag: Option<Duration>,
-    /// Its settings rule out automatic promotion.
+    /// No primary should hand over to it: its settings rule that out, or it cannot persist writes.
     pub is_failover_disabled: bool,
     /// `cluster-replicas`, if the node has seeds and so leaves the choice of its role to the cluster.
     pub wanted_replicas: Option<u16>,

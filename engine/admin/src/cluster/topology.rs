@@ -197,6 +197,10 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             "TRYAGAIN this replica is still receiving the items on its primary's SSD; wait until INFO has \
              l2_sync_in_progress:0, or lose them with CLUSTER FAILOVER FORCE",
         )),
+        [] if cache.has_disk_error() => Err(CommandError::text(
+            "MISCONF this replica cannot write its append-only file or snapshot, so it would refuse writes as a \
+             primary; fix its disk, or use CLUSTER FAILOVER FORCE",
+        )),
         [] => {
             cache.effects.push(Effect::TakeOver);
             reply.ok();

@@ -231,6 +231,13 @@ fn has_raft_log_failed(cache: &Cache) -> bool {
     cache.cluster.clustering().and_then(|it| it.fault()).is_some_and(|fault| fault.is_of_disk)
 }
 
+impl Cache {
+    /// True if this server cannot persist writes, and so refuses them whenever it is a primary.
+    pub fn has_disk_error(&self) -> bool {
+        disk_error(self).is_some()
+    }
+}
+
 /// The error for writes while they cannot be persisted.
 fn disk_error(cache: &Cache) -> Option<CommandError> {
     if cache.primary_role.has_aof_failed() {

@@ -162,6 +162,74 @@ fn a_node_whose_raft_log_had_a_full_disk_says_so_and_returns_by_itself() {
 }
 
 #[test]
+fn a_primary_whose_raft_log_fails_after_each_return_is_replaced() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let node = primary(&cluster, false);
+        let (server, other) = (cluster.server(node), cluster.server((node + 1) % 3));
+        let clustering = server.state().unwrap().clustering.clone().unwrap();
+        server.process.host().with(|host| host.is_full = true);
+        spawn(move || _ = other.client().send(&["ACL SETUSER reader"]));
+        // There is room for the check of the file, but not for the new entry.
+        let until = kernel::now() + ms(5000);
+        while kernel::now() < until {
+            server.process.host().with(|host| host.is_full = clustering.fault().is_none());
+            kernel::sleep(Duration::from_micros(200));
+        }
+        assert_ne!(cluster.survey().shards[0][0], node);
+    });
+}
+
+#[test]
+fn no_planned_failover_promotes_a_replica_that_cannot_persist_writes() {
+    simulated(|| {
+        let cluster = one_shard(Settings { persistence: "--appendonly=yes", ..Settings::default() });
+        let (node, shard) = (primary(&cluster, false), cluster.survey().shards[0].clone());
+        let failing = cluster.server(shard[1]);
+        failing.process.host().with(|host| host.is_full = true);
+        cluster.server(node).client().send(&["SET k v"]);
+        kernel::sleep(ms(3000));
+        assert!(format!("{:?}", failing.client().send(&["CLUSTER FAILOVER"])).contains("MISCONF"));
+        cluster.server(shard[2]).client().send(&["CONFIG SET replica-priority 0"]);
+        kernel::sleep(ms(3000));
+        assert!(!cluster.server(node).stop().contains("failed over"));
+    });
+}
+
+#[test]
+fn a_replica_that_is_shutting_down_is_not_promoted() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 6, persistence: "--save=3600,1", ..Settings::default() });
+        let shard = cluster.survey().shards[0].clone();
+        let replica = cluster.server(shard[1]);
+        replica.process.stall("pinion-saves", ms(8000));
+        replica.terminate();
+        cluster.server(shard[0]).kill();
+        kernel::sleep(ms(7000));
+        assert!(replica.process.is_alive());
+        assert_eq!(cluster.survey().shards[0][0], shard[0]);
+    });
+}
+
+#[test]
+fn a_successor_that_dies_before_its_first_write_sets_no_data_aside() {
+    simulated(|| {
+        let cluster = one_shard(Settings { persistence: "--appendonly=yes", ..Settings::default() });
+        let (node, shard) = (primary(&cluster, false), cluster.survey().shards[0].clone());
+        let successor = cluster.server(shard[1]);
+        cluster.server(node).client().send(&["SET k v", "WAIT 2 0"]);
+        successor.client().send(&["CLUSTER FAILOVER"]);
+        cluster_sim::wait_until("it has taken over", || cluster.survey().shards[0][0] == shard[1]);
+        kernel::sleep(ms(1500));
+        [shard[0], shard[2]].iter().for_each(|other| _ = cluster.server(*other).log_line("partial resync"));
+        successor.kill();
+        cluster_sim::wait_until("it is replaced", || cluster.survey().shards[0][0] != shard[1]);
+        pass(&cluster, &[(shard[1], Kind::Crash, 0, 10)]);
+        assert!(!cluster.server(shard[1]).log().contains("aside"));
+    });
+}
+
+#[test]
 fn pauses_below_a_quarter_of_a_long_node_timeout_cost_no_request() {
     simulated(|| {
         let cluster = one_shard(Settings { lease: ms(10_000), ..Settings::default() });

@@ -1,6 +1,6 @@
 //! Signs of life from the threads that requests depend on. A cluster node that lacks one reports itself as stalled.
 
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 /// A counter that one thread raises at least every 200 ms, on a cache line of its own.
 #[derive(Debug, Default)]
@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 pub struct Pulse {
     count: AtomicU64,
     thread: AtomicI32,
+    /// For a core: a script makes it answer -BUSY.
+    pub is_script_busy: AtomicBool,
 }
 
 impl Pulse {

@@ -44,7 +44,7 @@ pub struct Outage {
 pub struct Service {
     /// When the cores have last ticked.
     pub heartbeats: Heartbeats,
-    /// The IDs of their threads.
+    /// The IDs of their threads, and their busy scripts.
     pub pulses: Arc<Pulses>,
     /// Set at shutdown.
     pub stopping: Arc<AtomicBool>,
@@ -61,7 +61,8 @@ pub struct Service {
 impl Service {
     /// The most important outage; `None` if the server does all of its job.
     pub fn outage(&self) -> Option<Outage> {
-        self.of_process().or_else(|| self.of_disk()).or_else(|| self.of_certificates()).or_else(|| self.of_cluster())
+        let causes = [Self::of_process, Self::of_disk, Self::of_certificates, Self::of_first_sync, Self::of_cluster];
+        causes.into_iter().find_map(|cause| cause(self))
     }
 
     /// The body of a probe's response.
@@ -83,6 +84,8 @@ impl Service {
             let probe = if is_hung && self.of_data_files().is_none() { Probe::Live } else { Probe::Healthy };
             let (name, seconds) = (cores.name(core), silence.as_secs_f64());
             outage("stalled", probe, format!("stalled: {name} has not ticked for {seconds:.1} s"))
+        } else if self.pulses.cores.iter().any(|core| core.is_script_busy.load(Ordering::Relaxed)) {
+            outage("busy-script", Probe::Healthy, "requests get -BUSY: a script has exceeded busy-reply-threshold")
         } else {
             let load = self.saves.is_loading().then(|| self.saves.stats().load)?;
             let percent = load.loaded_bytes * 100 / load.bytes.max(1);
@@ -100,8 +103,13 @@ impl Service {
         if let Some(fault) = self.clustering.as_ref().and_then(Clustering::fault) {
             return outage(if fault.is_of_disk { "raft-log" } else { "raft-stopped" }, Probe::Ready, fault.text);
         }
-        // A replica refuses no request because of its files.
-        self.of_data_files().filter(|_| self.primary_role.upstream().is_none_or(|it| it.target().primary.is_none()))
+        let outage = self.of_data_files()?;
+        if self.primary_role.upstream().is_none_or(|it| it.target().primary.is_none()) {
+            return Some(outage);
+        }
+        // A replica refuses no request because of its files, but a rolling update would make it a primary.
+        let text = "this replica cannot write its files, so it would refuse writes as a primary".to_owned();
+        self.clustering.is_some().then_some(Outage { text, ..outage })
     }
 
     fn of_data_files(&self) -> Option<Outage> {
@@ -119,11 +127,16 @@ impl Service {
         outage("certificate", Probe::Ready, "the TLS certificate has expired; replace its file")
     }
 
+    fn of_first_sync(&self) -> Option<Outage> {
+        let link = self.primary_role.upstream().filter(|_| self.clustering.is_none())?.stats();
+        (link.primary.is_some() && link.link_number == 0 && link.replication_id.is_empty()).then_some(())?;
+        outage("first-sync", Probe::Ready, "this replica has not received its primary's data yet")
+    }
+
     /// After a start a node also waits for the cluster to settle, so that a rolling update may then stop the next one.
     fn of_cluster(&self) -> Option<Outage> {
-        // The watchdog also counts files that fail, which have their own causes.
-        let (has_failed_files, stats) = (self.of_data_files().is_some(), self.clustering.as_ref()?.stats());
-        if stats.is_stuck && !has_failed_files {
+        let stats = self.clustering.as_ref()?.stats();
+        if stats.is_stuck {
             return outage(
                 "stuck",
                 Probe::Ready,

@@ -1,6 +1,6 @@
 //! The server as its Raft member sees it: the state that the member reports, and the effects of the leader's answers.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub struct HostParts {
     pub pulses: Arc<Pulses>,
     /// The number of cores that have stopped.
     pub drained: Arc<AtomicUsize>,
+    /// Set during a shutdown.
+    pub stopping: Arc<AtomicBool>,
 }
 
 /// The server's implementation of [`Host`].
@@ -220,13 +222,15 @@ impl ServerHost {
     }
 
     fn promotion(&self, lease: Duration, missed: Duration, lacks_ssd_items: bool) -> Promotion {
+        // A node that leaves its cluster first may run for a long time yet.
+        let is_exiting = self.parts.stopping.load(Ordering::Relaxed) && !self.parts.clustering.stats().is_leaving;
         let settings = self.parts.live.settings();
         let factor = settings.cluster_replica_validity_factor;
         // The leader takes its own timeout to notice a failure, which may be the longer one.
         let lease = settings.lease().max(lease);
         let lag_max = (factor > 0).then(|| lease.saturating_mul(factor) + settings.repl_ping_replica_period);
         Promotion {
-            is_disabled: settings.is_failover_disabled(),
+            is_disabled: settings.is_failover_disabled() || is_exiting,
             priority: settings.replica_priority,
             lag_max,
             missed,
@@ -438,18 +442,20 @@ impl Host for ServerHost {
     }
 
     fn health(&self) -> Option<Health> {
-        let HostParts { clustering, replica_role, primary_role, live, .. } = &self.parts;
+        let HostParts { clustering, replica_role, primary_role, live, saves, .. } = &self.parts;
         let (state, link) = (clustering.cluster_state(), replica_role.stats());
         let (is_replica, has_slots) = (state.myself().primary.is_some(), !state.myself().slots.is_empty());
         let (offset, lag) =
             if is_replica { (link.offset, self.lag(&link)) } else { (primary_role.stats().offset, None) };
         let settings = live.settings();
+        let has_disk_error =
+            primary_role.has_aof_failed() || saves.refuses_writes(settings.stop_writes_on_bgsave_error, &settings.save);
         let status = Status {
             offset,
             supports_classes: true,
             has_copy: if is_replica { clustering.has_copy() } else { has_slots },
             lag,
-            is_failover_disabled: settings.is_failover_disabled(),
+            is_failover_disabled: settings.is_failover_disabled() || has_disk_error,
             wanted_replicas: (!settings.cluster_seeds.is_empty()).then_some(settings.cluster_replicas),
             migration_barrier: settings.cluster_allow_replica_migration.then_some(settings.cluster_migration_barrier),
             ..Status::default()

@@ -375,6 +375,7 @@ fn open_consensus(
         saves,
         pulses,
         drained,
+        stopping: Arc::clone(&common.stop),
     };
     let options = TcpOptions { backlog: consensus::LISTEN_BACKLOG, keepalive: None, flag: "--cluster-port" };
     consensus::start(parts, files, control, |address| listen::tcp(common.environment, address, options))

@@ -95,6 +95,7 @@ impl Host for CoreHost {
         }
         publish(core, self.number, self.common.cpus[self.number], &self.stats);
         publish_tls(core, &self.live, &self.stats.handshakes);
+        self.common.pulses.cores[self.number].is_script_busy.store(core.cache.is_refusing(), Ordering::Relaxed);
         if core.periodic.is_busy() || core.cache.has_incidents() {
             self.stats.note_activity();
         }

@@ -116,6 +116,20 @@ fn a_server_that_cannot_save_is_live_but_not_ready_and_recovers_by_itself() {
 }
 
 #[test]
+fn a_replica_is_ready_from_its_first_sync_on() {
+    let primary = Server::start(&[]);
+    primary.freeze();
+    let (replica, port) = start_with(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    testkit::wait_until("it is not ready", || get(port, "/readyz").ends_with("its primary's data yet\n"));
+    assert!(get(port, "/healthz").starts_with("HTTP/1.1 200"));
+    primary.signal("-CONT");
+    testkit::wait_until("it is ready", || get(port, "/readyz").starts_with("HTTP/1.1 200"));
+    drop(primary);
+    testkit::wait_for_info(&mut replica.client(), &["master_link_status:down"]);
+    assert!(get(port, "/readyz").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
 fn the_http_endpoint_returns_the_right_status_codes() {
     let (_server, port) = start();
     // A successful scrape shows that the cores are running.

@@ -97,7 +97,10 @@ fn a_stuck_script_is_reported_and_its_errors_name_no_key() {
     let mut stuck = server.connect();
     stuck.write_all(b"EVAL \"while true do end\" 0\r\n").unwrap();
     wait_for_status(&server, "the script is busy", |status| has(status, "busy-script"));
+    wait_until("it is not healthy", || get(port, "/healthz").contains("requests get -BUSY"));
+    assert!(get(port, "/livez").starts_with("HTTP/1.1 200"));
     assert_eq!(run(&mut server.client(), "SCRIPT KILL"), "ok");
+    wait_until("it is healthy", || get(port, "/healthz").starts_with("HTTP/1.1 200"));
     wait_for_status(&server, "it has ended", |status| !has(status, "busy-script"));
 }
 
