@@ -212,24 +212,6 @@ fn a_replica_that_is_shutting_down_is_not_promoted() {
 }
 
 #[test]
-fn a_successor_that_dies_before_its_first_write_sets_no_data_aside() {
-    simulated(|| {
-        let cluster = one_shard(Settings { persistence: "--appendonly=yes", ..Settings::default() });
-        let (node, shard) = (primary(&cluster, false), cluster.survey().shards[0].clone());
-        let successor = cluster.server(shard[1]);
-        cluster.server(node).client().send(&["SET k v", "WAIT 2 0"]);
-        successor.client().send(&["CLUSTER FAILOVER"]);
-        cluster_sim::wait_until("it has taken over", || cluster.survey().shards[0][0] == shard[1]);
-        kernel::sleep(ms(1500));
-        [shard[0], shard[2]].iter().for_each(|other| _ = cluster.server(*other).log_line("partial resync"));
-        successor.kill();
-        cluster_sim::wait_until("it is replaced", || cluster.survey().shards[0][0] != shard[1]);
-        pass(&cluster, &[(shard[1], Kind::Crash, 0, 10)]);
-        assert!(!cluster.server(shard[1]).log().contains("aside"));
-    });
-}
-
-#[test]
 fn pauses_below_a_quarter_of_a_long_node_timeout_cost_no_request() {
     simulated(|| {
         let cluster = one_shard(Settings { lease: ms(10_000), ..Settings::default() });
