@@ -184,14 +184,6 @@ impl ShardCopy {
         }
     }
 
-    /// True if a primary with this history is known to have every write of this copy. It need not know the last terms
-    /// if they have no writes.
-    pub fn is_in(&self, history: &[Position]) -> bool {
-        let earlier = self.ends.iter().rev().filter(|end| end.term < self.position.term);
-        let mut ends = std::iter::once(&self.position).chain(earlier);
-        ends.find(|end| end.offset > 0 || end.is_in(history)).is_some_and(|end| end.is_in(history))
-    }
-
     /// What a snapshot stores: the ends of the latest earlier terms, and then the position. `None` if that is unknown.
     pub fn to_text(&self) -> Option<String> {
         let ends = self.ends[self.ends.len().saturating_sub(STORED_ENDS_MAX)..]
@@ -226,20 +218,6 @@ mod tests {
         assert_eq!(Position::parse_all(new.to_text().unwrap().as_bytes()), [old.position, new.position]);
         old.advance(old.position.term, 101);
         assert!(!old.position.is_in(&new.history()));
-    }
-
-    #[test]
-    fn a_successor_that_has_written_nothing_has_nothing_that_its_predecessor_lacks() {
-        for (received, written, expected) in [(100, 0, true), (100, 120, false), (110, 0, false)] {
-            let (mut old, mut new) = (ShardCopy::default(), ShardCopy::default());
-            old.begin_term(7, 5);
-            old.advance(old.position.term, 100);
-            new.follow(&old.position.stream_id(&"f".repeat(40)), received, &old.history());
-            new.begin_term(7, 6);
-            new.advance(new.position.term, written);
-            old.begin_term(7, 7);
-            assert_eq!(new.is_in(&old.history()), expected, "{received} {written}");
-        }
     }
 
     #[test]

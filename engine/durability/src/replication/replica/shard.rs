@@ -67,7 +67,7 @@ impl ShardLink {
         let (own, donor) = (copy.position, copy.donor.map(|(_, position)| position));
         let epoch = match self.history.last().copied().or(donor) {
             Some(theirs) if own.term > 0 => {
-                (own.shard == theirs.shard && own.term != theirs.term && !copy.is_in(&self.history))
+                (own.shard == theirs.shard && own.term != theirs.term && !own.is_in(&self.history))
                     .then(|| theirs.epoch())
             }
             // Neither node's files had a position, so either may have been newer.
