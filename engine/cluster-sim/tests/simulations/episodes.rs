@@ -171,10 +171,10 @@ fn a_primary_whose_raft_log_fails_after_each_return_is_replaced() {
         server.process.host().with(|host| host.is_full = true);
         spawn(move || _ = other.client().send(&["ACL SETUSER reader"]));
         // There is room for the check of the file, but not for the new entry.
-        let until = kernel::now() + ms(5000);
-        while kernel::now() < until {
+        for _ in 0..10_000 {
             server.process.host().with(|host| host.is_full = clustering.fault().is_none());
-            kernel::sleep(Duration::from_micros(200));
+            let due = kernel::now() + Duration::from_micros(500);
+            cluster_sim::wait_until("the next look is due", || kernel::now() >= due);
         }
         assert_ne!(cluster.survey().shards[0][0], node);
     });
@@ -188,10 +188,14 @@ fn no_planned_failover_promotes_a_replica_that_cannot_persist_writes() {
         let failing = cluster.server(shard[1]);
         failing.process.host().with(|host| host.is_full = true);
         cluster.server(node).client().send(&["SET k v"]);
-        kernel::sleep(ms(3000));
+        cluster_sim::wait_until("its AOF fails", || failing.state().unwrap().primary_role.has_aof_failed());
         assert!(format!("{:?}", failing.client().send(&["CLUSTER FAILOVER"])).contains("MISCONF"));
         cluster.server(shard[2]).client().send(&["CONFIG SET replica-priority 0"]);
-        kernel::sleep(ms(3000));
+        let clustering = cluster.server(node).state().unwrap().clustering.clone().unwrap();
+        cluster_sim::wait_until("the primary knows that neither replica may succeed it", || {
+            clustering.stats().healths.values().flat_map(|it| &it.status).filter(|it| it.is_failover_disabled).count()
+                == 2
+        });
         assert!(!cluster.server(node).stop().contains("failed over"));
     });
 }
@@ -205,7 +209,9 @@ fn a_replica_that_is_shutting_down_is_not_promoted() {
         replica.process.stall("pinion-saves", ms(8000));
         replica.terminate();
         cluster.server(shard[0]).kill();
-        kernel::sleep(ms(7000));
+        let clustering = replica.state().unwrap().clustering.clone().unwrap();
+        let has_dead_node = || clustering.cluster_state().view.nodes().iter().any(|node| node.is_down);
+        cluster_sim::wait_until("the leader has given the primary up", has_dead_node);
         assert!(replica.process.is_alive());
         assert_eq!(cluster.survey().shards[0][0], shard[0]);
     });

@@ -25,7 +25,7 @@ impl Member {
                 ended = self.run_election_tuner() => ended,
             };
             let _lifecycle = self.0.lifecycle.lock().await;
-            // A primary that kept returning, only to fail on the same entry, would never be silent enough to be replaced.
+            // A primary that keeps failing on the same entry must stay silent for long enough to be replaced.
             let lease = self.timing().lease.max(self.known_view().lease());
             let is_repeated = resumed_at.is_some_and(|at| at.elapsed() < lease * 2) && self.can_be_replaced();
             let pause = if is_repeated { lease * 3 / 2 } else { Duration::ZERO };
