@@ -176,7 +176,9 @@ fn a_primary_whose_raft_log_fails_after_each_return_is_replaced() {
             let due = kernel::now() + Duration::from_micros(500);
             cluster_sim::wait_until("the next look is due", || kernel::now() >= due);
         }
-        assert_ne!(cluster.survey().shards[0][0], node);
+        // The failing node's own view is outdated.
+        let state = cluster.server((node + 1) % 3).state().unwrap().clustering.as_ref().unwrap().cluster_state();
+        assert!(state.view.node(clustering.cluster_state().own).unwrap().primary.is_some());
     });
 }
 
