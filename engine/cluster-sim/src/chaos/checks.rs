@@ -9,6 +9,7 @@ use redis::Value;
 use super::clients::{History, Write};
 use super::faults::{Fault, Kind, PLANNED_FAILOVER};
 use super::nodes::{Cluster, Survey, TAGS};
+use crate::kernel::LinkFault;
 use crate::node::files;
 
 /// A failed primary is replaced within this many leases.
@@ -169,7 +170,11 @@ impl Episode<'_> {
             // A leader whose heartbeats still arrive is replaced only after the leases have expired.
             // A smaller delay shortens the leases, so that they expire during the election after another fault.
             let delay_max = self.cluster.shortest_lease() * if self.faults.len() == 1 { 40 } else { 5 } / 100;
-            let is_slow = |it: &Fault| matches!(it.kind, Kind::Network(..)) && it.kind.delay() >= Some(delay_max);
+            let is_slow = |it: &Fault| match it.kind {
+                // A report waits for 40% of a lease before it takes a relay, which is such a delay.
+                Kind::Network(LinkFault::Cut, percent) => percent < 100 && self.faults.len() > 1,
+                kind => matches!(kind, Kind::Network(..)) && kind.delay() >= Some(delay_max),
+            };
             // So is one whose timeout is much shorter than that of the voters.
             let is_hasty = self.cluster.shortest_lease() * 2 < self.cluster.settings.lease;
             (self.before.leader != Some(failed) || !is_hasty && !self.faults.iter().any(is_slow)).then_some(())?;

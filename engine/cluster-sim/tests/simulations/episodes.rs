@@ -1,12 +1,13 @@
 //! Chosen faults, with the clients and checks of the random runs.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use cluster_sim::chaos::{Cluster, Fault, Finding, Kind, Property, Settings, episode};
 use cluster_sim::kernel::{self, LinkFault, set_link, spawn};
 
-use crate::members::simulated;
+use crate::members::{simulated, simulated_with_seeds};
 
 pub fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -95,6 +96,40 @@ fn a_leader_with_one_working_link_costs_no_primary_its_lease() {
         // This fault cuts nothing itself. Its end repairs the links.
         pass(&cluster, &[(leader, Kind::Network(LinkFault::Cut, 0), 0, 5000)]);
         assert_eq!(cluster.survey().leader, Some(leader));
+    });
+}
+
+#[test]
+fn a_node_without_a_link_to_a_reelected_leader_gets_its_lease_at_once() {
+    simulated_with_seeds(3, || {
+        let (cluster, mut reelections) = (one_shard(Settings::default()), 0);
+        for _ in 0..60 {
+            let leader = cluster.survey().leader.unwrap();
+            let [old, cut_off, relay] = [0, 1, 2].map(|it| cluster.server((leader + it) % 3));
+            let hosts = [old.process.host(), cut_off.process.host()];
+            (0..2).for_each(|from| set_link(hosts[from], hosts[1 - from], LinkFault::Cut));
+            let lag = Rc::new(Cell::new(Duration::MAX));
+            let measured = Rc::clone(&lag);
+            spawn(move || {
+                let leases = [relay, cut_off].map(|it| it.state().unwrap().clustering.clone().unwrap());
+                cluster_sim::wait_until("the leader has crashed", || !old.process.is_alive());
+                let due = kernel::now() + ms(50);
+                cluster_sim::wait_until("its last grants have arrived", || kernel::now() >= due);
+                let renewed = leases.map(|it| (it.leased_until_us(), it)).map(|(before, node)| {
+                    cluster_sim::wait_until("the lease is renewed", || node.leased_until_us() > before);
+                    kernel::now()
+                });
+                measured.set(renewed[1] - renewed[0]);
+            });
+            // The first fault cuts nothing itself. Its end repairs the links.
+            run(&cluster, &[(leader, Kind::Network(LinkFault::Cut, 0), 0, 2500), (leader, Kind::Crash, 500, 10)]);
+            assert!(lag.get() < ms(200), "{lag:?}");
+            reelections += usize::from(cluster.survey().leader == Some(leader));
+            if reelections == 4 {
+                return;
+            }
+        }
+        panic!("the leader was elected again only {reelections} times");
     });
 }
 

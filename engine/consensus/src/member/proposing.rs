@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::{Cause, Change};
+use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -11,7 +12,7 @@ use tonic::Status;
 use super::{CHANGE_TIMEOUT, Current, Member, RETRY_DELAY, lock};
 use crate::channels::NodeChannel;
 use crate::error::Error;
-use crate::raft::{self, Applied};
+use crate::raft::{self, Applied, Types};
 use crate::wire::cluster_client::ClusterClient;
 use crate::wire::raft_client::RaftClient;
 use crate::{codec, wire};
@@ -123,8 +124,9 @@ impl Member {
     }
 }
 
-/// Completes when the known leader changes or is lost.
+/// Completes when the known leader changes, is lost, or is elected again.
 pub(super) async fn await_other_leader(current: &Current) {
-    let leader = current.raft.metrics().borrow_watched().current_leader;
-    let _ = current.raft.wait(None).metrics(|now| now.current_leader != leader, "another leader").await;
+    let term_and_leader = |metrics: &RaftMetrics<Types>| (metrics.current_term, metrics.current_leader);
+    let first = term_and_leader(&current.raft.metrics().borrow_watched());
+    let _ = current.raft.wait(None).metrics(|now| term_and_leader(now) != first, "another leader").await;
 }

@@ -13,7 +13,7 @@ use super::leading::{chosen_voters, wanted_voters};
 use super::proposing::await_other_leader;
 use super::{Current, Member, RETRY_DELAY, RaftStatus, lock};
 use crate::error::Error;
-use crate::route::{Route, first_reply};
+use crate::route::first_reply;
 use crate::{report_codec, wire};
 
 /// Time allowed for the cores to apply a new view before the next report.
@@ -193,18 +193,13 @@ impl Member {
             () = await_other_leader(current) => Err(Unanswered::Failed),
             reply = timeout(timing.lease * 4 / 10, replies) => reply.map_err(|_| Unanswered::Late),
         };
-        let mut route = lock(&self.0.route);
-        if reply.as_ref().is_err_and(|why| *why == Unanswered::Failed) {
-            // The route to a new leader starts out direct.
-            *route = Route::default();
-        }
+        // After an election too, the next report takes several paths: too little of the lease is left for two attempts.
         let (reply, path) = reply?.map_err(|_| Unanswered::Failed)?;
-        route.confirm(path);
+        lock(&self.0.route).confirm(path);
         if reply.get_ref().has_diverged {
             lock(&self.0.standing).diverged_log = Some(current.id);
             self.revoke();
         }
-        drop(route);
         self.note_users_standing(current, users, reply.get_ref().users);
         Ok(report_codec::read_grant(reply.get_ref()))
     }
