@@ -25,6 +25,7 @@ pub mod cluster;
 mod commands;
 pub mod config;
 pub mod copies;
+mod disk_fault;
 pub mod dispatch;
 pub mod memcache;
 pub mod origins;
@@ -48,6 +49,7 @@ pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, RaftFault, 
 pub use commands::{COMMANDS, load_functions};
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
+pub use disk_fault::DiskFault;
 pub use dispatch::{
     Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome,
     LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, Queue, RemoteReply, ReplyMerge, Reroute,

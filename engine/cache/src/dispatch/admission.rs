@@ -15,6 +15,7 @@ use protocol::{Arg, Reply, Request};
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
+use crate::disk_fault::DiskFault;
 use crate::dispatch::{
     Cache, Context, Lookup, Outcome, access, full_accounts, pause, proxy, round, slots, steps, transaction,
 };
@@ -240,10 +241,11 @@ impl Cache {
 
 /// The error for writes while they cannot be persisted.
 fn disk_error(cache: &Cache) -> Option<CommandError> {
-    if cache.primary_role.has_aof_failed() {
-        return Some(AOF_FAILED);
-    }
-    cache.saves.refuses_writes(cache.settings.stop_writes_on_bgsave_error, &cache.settings.save).then_some(SAVE_FAILED)
+    let (stops_writes, points) = (cache.settings.stop_writes_on_bgsave_error, &cache.settings.save);
+    DiskFault::find(&cache.primary_role, &cache.saves, stops_writes, points).map(|fault| match fault {
+        DiskFault::Aof => AOF_FAILED,
+        DiskFault::Snapshot => SAVE_FAILED,
+    })
 }
 
 impl Denial {

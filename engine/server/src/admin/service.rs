@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cache::{Clustering, PrimaryRole, SaveState};
+use cache::{Clustering, DiskFault, PrimaryRole, SaveState};
 use reactor::Pulses;
 use settings::LiveSettings;
 
@@ -113,12 +113,11 @@ impl Service {
     }
 
     fn of_data_files(&self) -> Option<Outage> {
-        if self.primary_role.has_aof_failed() {
-            return outage("aof", Probe::Ready, "writes are refused: the append-only file cannot be written");
-        }
         let settings = self.live.settings();
-        self.saves.refuses_writes(settings.stop_writes_on_bgsave_error, &settings.save).then_some(())?;
-        outage("snapshot", Probe::Ready, "writes are refused: the last snapshot has failed")
+        match DiskFault::find(&self.primary_role, &self.saves, settings.stop_writes_on_bgsave_error, &settings.save)? {
+            DiskFault::Aof => outage("aof", Probe::Ready, "writes are refused: the append-only file cannot be written"),
+            DiskFault::Snapshot => outage("snapshot", Probe::Ready, "writes are refused: the last snapshot has failed"),
+        }
     }
 
     fn of_certificates(&self) -> Option<Outage> {

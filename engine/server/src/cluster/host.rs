@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cache::config::Config;
-use cache::{Clustering, PrimaryRole, RaftFault, ReplicaLinkStats, ReplicaRole, SaveState};
+use cache::{Clustering, DiskFault, PrimaryRole, RaftFault, ReplicaLinkStats, ReplicaRole, SaveState};
 use cluster::{
     Cause, Deadline, Grant, Health, Healths, Node, Position, Promotion, Report, Status, Timing, UserTable, View,
 };
@@ -448,14 +448,13 @@ impl Host for ServerHost {
         let (offset, lag) =
             if is_replica { (link.offset, self.lag(&link)) } else { (primary_role.stats().offset, None) };
         let settings = live.settings();
-        let has_disk_error =
-            primary_role.has_aof_failed() || saves.refuses_writes(settings.stop_writes_on_bgsave_error, &settings.save);
+        let disk_fault = DiskFault::find(primary_role, saves, settings.stop_writes_on_bgsave_error, &settings.save);
         let status = Status {
             offset,
             supports_classes: true,
             has_copy: if is_replica { clustering.has_copy() } else { has_slots },
             lag,
-            is_failover_disabled: settings.is_failover_disabled() || has_disk_error,
+            is_failover_disabled: settings.is_failover_disabled() || disk_fault.is_some(),
             wanted_replicas: (!settings.cluster_seeds.is_empty()).then_some(settings.cluster_replicas),
             migration_barrier: settings.cluster_allow_replica_migration.then_some(settings.cluster_migration_barrier),
             ..Status::default()

@@ -4,6 +4,8 @@ use std::io::Write;
 
 use testkit::{RawConnection, Server, TIMEOUT, exchange, free_port, read_to_close, wait_until};
 
+use crate::cluster::{Member, join};
+
 /// Starts a server with its HTTP endpoint on a free port. Returns it and that port.
 fn start() -> (Server, u16) {
     start_with(&[])
@@ -113,6 +115,29 @@ fn a_server_that_cannot_save_is_live_but_not_ready_and_recovers_by_itself() {
     testkit::wait_until("PING fails", || testkit::run(&mut server.client(), "PING").contains("MISCONF"));
     std::fs::rename(directory.path().join("moved"), &data).unwrap();
     testkit::wait_until("it is ready", || get(port, "/readyz").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn a_cluster_replica_that_cannot_save_is_not_ready_and_refuses_a_planned_failover() {
+    let port = free_port();
+    let flags = ["--metrics-bind", &format!("127.0.0.1:{port}"), "--save", "3600 1", "--threads", "4"];
+    let members = [Member::start(), Member::start_with(&flags)];
+    let [primary, replica] = &members;
+    assert_eq!(primary.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    join(&members);
+    replica.wait_for_reply(&format!("CLUSTER REPLICATE {}", primary.id()), |reply| reply == "ok");
+    wait_until("it is ready", || get(port, "/readyz").starts_with("HTTP/1.1 200"));
+    // No snapshot can be renamed to a directory.
+    let snapshot = replica.directory.path().join("dump.rdb");
+    let _ = std::fs::remove_file(&snapshot);
+    std::fs::create_dir(&snapshot).unwrap();
+    replica.wait_for_reply("BGSAVE", |reply| reply.contains("started"));
+    wait_until("it is not ready", || get(port, "/readyz").ends_with("it would refuse writes as a primary\n"));
+    assert!(get(port, "/healthz").starts_with("HTTP/1.1 200"));
+    replica.wait_for_reply("CLUSTER FAILOVER", |reply| reply.contains("cannot write its append-only file or snapshot"));
+    std::fs::remove_dir(&snapshot).unwrap();
+    wait_until("it is ready again", || get(port, "/readyz").starts_with("HTTP/1.1 200"));
+    replica.fail_over();
 }
 
 #[test]
