@@ -34,7 +34,7 @@ pub(crate) const PINION_SHARDS: Spec = Spec {
     arity: 2,
     flags: flag::ADMIN | flag::NOSCRIPT | flag::QUERIES_SHARDS,
     tips: &["nondeterministic_output"],
-    summary: "Returns every shard with its core, slots, keys, bytes and accesses.",
+    summary: "Returns every core shard with its core, slots, keys, bytes and accesses.",
     complexity: "O(N) where N is the number of shards and memory segments",
     ..SUBCOMMAND
 };
@@ -73,7 +73,7 @@ pub(crate) const PINION_MOVE_SHARD: Spec = Spec {
     arity: 4,
     syntax: "shard/integer core/integer",
     flags: EXCLUSIVE_FLAGS,
-    summary: "Moves a shard to another core.",
+    summary: "Moves a core shard to another core.",
     complexity: "O(N) where N is the number of segments in the shard. All cores first finish their in-flight \
                  requests.",
     ..SUBCOMMAND

@@ -258,7 +258,7 @@ define_stats! {
         late_command: LateCommand = LateCommand::merge;
         /// Histogram of batch sizes; see `BATCH_SIZES`.
         batches: [u64; BATCH_SIZES] = sum_each;
-        /// Requests executed in batches.
+        /// Requests executed in groups.
         batched_requests: u64 = sum, metric("pinion_batched_requests_total");
         /// System calls that entered the ring.
         enters: u64 = sum, info("tick", "pinion_enters"), metric("pinion_ring_enters_total");

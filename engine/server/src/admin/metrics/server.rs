@@ -171,7 +171,7 @@ pub(super) const FAMILIES: &[Family] = &[
     metric("pinion_l2_errors_total", "Reads and writes of the SSD tier that failed.", |r| {
         tiers(r, |t| vec![("", t.stats.errors)])
     }),
-    metric("pinion_l2_shards_off", "Shards whose SSD tier is disabled after I/O errors.", |r| {
+    metric("pinion_l2_shards_off", "Core shards whose SSD tier is disabled after I/O errors.", |r| {
         tiers(r, |t| vec![("", t.stats.off)])
     }),
     metric("pinion_l2_index_bytes", "Memory of the SSD tier's index.", |r| {
@@ -210,7 +210,7 @@ pub(super) const FAMILIES: &[Family] = &[
             times.map(|(cause, us)| (vec![cause.name().to_owned()], us as f64 / 1e6)).collect()
         }),
     ),
-    metric("pinion_batches_total", "Batches of requests.", |r| {
+    metric("pinion_batches_total", "Groups of requests that were executed together.", |r| {
         only(r.server_info.tick.batches.iter().sum::<u64>() as f64)
     }),
     histogram("pinion_memcached_request_duration_seconds", "Execution time of memcached requests.", |r| {
