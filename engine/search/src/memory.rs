@@ -13,8 +13,10 @@ const SHARED_BYTES_MIN: usize = 8 << 20;
 /// A query may always take this much, so that large ones do not make small ones fail.
 const OWN_BYTES: usize = 256 * 1024;
 
-const EXCEEDED: CommandError = CommandError::text(
-    "OOM the results of the running queries exceed 1/16 of 'maxmemory'; match fewer documents, or load fewer fields",
+/// Its code is not OOM, which counts as a write that a full server has refused.
+pub const EXCEEDED: CommandError = CommandError::text(
+    "ERR the results of the running queries and open cursors exceed 1/16 of 'maxmemory'; match fewer documents, load \
+     fewer fields, or delete cursors",
 );
 
 /// The memory of one query. All cores add to it.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cache::dispatch::Event;
 use cache::{Cache, ClientIndex, Job, JobState, Outcome, Wait, WaitReason};
-use interface::spec::{Command, Spec};
+use interface::spec::{Command, Spec, category};
 use interface::{Call, CommandError};
 use item::Keyspace;
 use keyspace::{Change, Index};
@@ -24,6 +24,7 @@ pub const DROP_INDEX: Spec = Spec {
     arity: -2,
     syntax: "index/string [DD]",
     summary: "Deletes an index, and with DD its documents.",
+    categories: category::DANGEROUS,
     ..WRITE
 };
 

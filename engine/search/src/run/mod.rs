@@ -5,6 +5,7 @@
 //! Scanning    each core scans its shards
 //! Arranging   the client's core sorts, groups and cuts the rows
 //! Writing     it borrows the shards of a few rows at a time, reads their values, and encodes them
+//! Freeing     after it has exceeded its memory: it frees its rows before it fails, so that a smaller query can follow
 //! ```
 //!
 //! A small query does all of this in its first loan. So does any query in a script or transaction.
@@ -30,7 +31,7 @@ use protocol::Reply;
 use self::writer::Writer;
 use crate::args::Result;
 use crate::index::{Cursor, Execution, SearchIndex, locked};
-use crate::memory::Charge;
+use crate::memory::{Charge, EXCEEDED};
 use crate::pipeline;
 use crate::plan::{Layout, Order, Plan};
 use crate::query::Relevance;
@@ -67,6 +68,7 @@ enum Phase {
     Scanning(u64),
     Arranging(Routine, Rc<Cell<Option<Result<Arranged>>>>),
     Writing(Box<Writer>),
+    Freeing,
 }
 
 /// The total of a reply, and its rows.
@@ -164,6 +166,11 @@ impl Run {
         let mut state = Ok(None);
         while state == Ok(None) || self.is_at_once && state == Ok(Some(JobState::More)) {
             state = self.advance(cache, client, reply);
+            let has_exceeded = state.as_ref().is_err_and(|error| error.as_str() == EXCEEDED.as_str());
+            if has_exceeded && !matches!(self.phase, Phase::Freeing) {
+                self.abandon_rows();
+                state = Ok(None);
+            }
         }
         if matches!(state, Ok(Some(JobState::Done)) | Err(_)) {
             self.index.count_query(state.is_err(), (cache.stopwatch_ns() / 1000).saturating_sub(self.began_us));
@@ -217,6 +224,25 @@ impl Run {
                 }
                 Ok(Some(state))
             }
+            Phase::Freeing if Arc::strong_count(&self.charge) > 1 && self.long.finish_abandoned() => {
+                Ok(Some(JobState::More))
+            }
+            Phase::Freeing => {
+                // Scans on other cores may still refer to the charge, but they hold no charged rows.
+                self.charge.release(usize::MAX);
+                Err(EXCEEDED)
+            }
+        }
+    }
+
+    /// Ends the scans, and begins to free all rows.
+    fn abandon_rows(&mut self) {
+        if let Some(execution) = self.execution.take() {
+            free(&self.long, execution.end(), Arc::clone(&self.charge));
+            free(&self.long, execution.take_rows(), Arc::clone(&self.charge));
+        }
+        if let Phase::Writing(mut writer) = std::mem::replace(&mut self.phase, Phase::Freeing) {
+            free(&self.long, writer.take_rows().into_iter(), Arc::clone(&self.charge));
         }
     }
 
@@ -341,13 +367,7 @@ pub fn free<T>(long: &LongWork, values: impl ExactSizeIterator<Item = T> + 'stat
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if let Some(execution) = &self.execution {
-            free(&self.long, execution.end(), Arc::clone(&self.charge));
-            free(&self.long, execution.take_rows(), Arc::clone(&self.charge));
-        }
-        if let Phase::Writing(writer) = &mut self.phase {
-            free(&self.long, writer.take_rows().into_iter(), Arc::clone(&self.charge));
-        }
+        self.abandon_rows();
     }
 }
 

@@ -133,3 +133,13 @@ fn every_command_needs_key_patterns_that_cover_the_index() {
         ("FT.DROPINDEX i DD", "-NOPERM No permissions to access a key"),
     ]);
 }
+
+#[test]
+fn a_user_without_dangerous_commands_cannot_drop_an_index() {
+    let mut rig = books();
+    rig.check(&[("ACL SETUSER app on nopass ~* +@all -@dangerous", "+OK"), ("AUTH app x", "+OK")]);
+    for (spec, _) in crate::commands::COMMANDS.iter().filter(|(spec, _)| spec.name.contains("drop")) {
+        assert!(rig.run(&format!("{} i", spec.name)).starts_with("-NOPERM User app has no permissions to run"));
+    }
+    rig.check(&[("FT.SEARCH i * LIMIT 0 0", "[:3]")]);
+}

@@ -218,8 +218,7 @@ fn a_result_beyond_its_share_of_memory_is_an_error() {
     rig.check(&[("FT.CREATE i SCHEMA t TAG", "+OK")]);
     (0..1000).for_each(|number| drop(rig.run(&format!("HSET {number} text {}", "x".repeat(10_000)))));
     for query in ["FT.SEARCH i * LIMIT 0 1000", "FT.AGGREGATE i * LOAD *"] {
-        assert!(rig.run(query).starts_with("-OOM the results of the running queries exceed"));
-        rig.maintain();
+        assert!(rig.run(query).starts_with("-ERR the results of the running queries and open cursors exceed"));
         assert!(rig.run("FT.SEARCH i * LIMIT 0 700").starts_with("[:1000 "));
     }
 }
