@@ -61,7 +61,7 @@ pub struct Service {
 impl Service {
     /// The most important outage; `None` if the server does all of its job.
     pub fn outage(&self) -> Option<Outage> {
-        let causes = [Self::of_process, Self::of_disk, Self::of_certificates, Self::of_first_sync, Self::of_cluster];
+        let causes = [Self::of_process, Self::of_disk, Self::of_certificates, Self::of_replica, Self::of_cluster];
         causes.into_iter().find_map(|cause| cause(self))
     }
 
@@ -126,10 +126,14 @@ impl Service {
         outage("certificate", Probe::Ready, "the TLS certificate has expired; replace its file")
     }
 
-    fn of_first_sync(&self) -> Option<Outage> {
+    fn of_replica(&self) -> Option<Outage> {
         let link = self.primary_role.upstream().filter(|_| self.clustering.is_none())?.stats();
-        (link.primary.is_some() && link.link_number == 0 && link.replication_id.is_empty()).then_some(())?;
-        outage("first-sync", Probe::Ready, "this replica has not received its primary's data yet")
+        link.primary.as_ref()?;
+        if link.link_number == 0 && link.replication_id.is_empty() {
+            return outage("first-sync", Probe::Ready, "this replica has not received its primary's data yet");
+        }
+        (!link.is_connected && !self.live.settings().replica_serve_stale_data).then_some(())?;
+        outage("primary-down", Probe::Ready, "requests get -MASTERDOWN: this replica has no link to its primary")
     }
 
     /// After a start a node also waits for the cluster to settle, so that a rolling update may then stop the next one.

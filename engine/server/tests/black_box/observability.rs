@@ -141,7 +141,7 @@ fn a_cluster_replica_that_cannot_save_is_not_ready_and_refuses_a_planned_failove
 }
 
 #[test]
-fn a_replica_is_ready_from_its_first_sync_on() {
+fn a_replica_is_ready_from_its_first_sync_on_unless_it_refuses_stale_reads() {
     let primary = Server::start(&[]);
     primary.freeze();
     let (replica, port) = start_with(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
@@ -152,6 +152,8 @@ fn a_replica_is_ready_from_its_first_sync_on() {
     drop(primary);
     testkit::wait_for_info(&mut replica.client(), &["master_link_status:down"]);
     assert!(get(port, "/readyz").starts_with("HTTP/1.1 200"));
+    assert_eq!(testkit::run(&mut replica.client(), "CONFIG SET replica-serve-stale-data no"), "ok");
+    wait_until("it is not ready", || get(port, "/readyz").ends_with("no link to its primary\n"));
 }
 
 #[test]
