@@ -362,6 +362,19 @@ fn a_restarted_primary_fetches_the_ssd_items_of_a_replica_that_may_not_take_over
 }
 
 #[test]
+fn an_empty_successor_fetches_the_ssd_items_of_a_replica_that_may_not_take_over() {
+    simulated(|| {
+        let cluster = one_shard(Settings { has_ssd: true, of_last: "--replica-priority=0", ..Settings::default() });
+        let node = cluster.survey().shards[0][0];
+        let other = (0..2).find(|it| *it != node).unwrap();
+        let slow = (2, Kind::SlowReads(ms(200)), 0, 8000);
+        pass(&cluster, &[(other, Kind::DataLoss, 400, 300), slow, (node, Kind::PowerLoss, 500, 8000)]);
+        let successor = cluster.server(other);
+        assert!(successor.log().contains("fetching the newest writes") && !successor.log().contains("others are lost"));
+    });
+}
+
+#[test]
 fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
     simulated(|| {
         let cluster = Cluster::form(Settings { lease: ms(10_000), ..Settings::default() });

@@ -19,7 +19,7 @@ use crate::cluster::watchdog::Watchdog;
 
 /// A replica that has heard nothing from its primary for this long misses writes. A primary sends ten PINGs a second.
 const LINK_SILENCE_MAX: Deadline = Deadline::new(500, 35);
-/// How long a restarted primary stays unavailable to receive a donor's SSD items.
+/// How long a shard stays unavailable, so that its next primary can receive a donor's SSD items.
 const SSD_FETCH_MAX: Deadline = Deadline::new(5000, 500);
 
 /// The parts of the server that the member needs.
@@ -82,6 +82,8 @@ struct State {
     watchdog: Watchdog,
     /// When it began to wait for the SSD items of a donor.
     fetches_ssd_since: Option<Duration>,
+    /// A fetch has ended before all SSD items arrived, and no later sync has brought them.
+    has_lost_ssd_items: bool,
     /// When it last reported, and the last long gap between two reports.
     reported_at: Duration,
     pause: Option<(Duration, Duration)>,
@@ -117,6 +119,7 @@ impl ServerHost {
         let state = State {
             watchdog,
             fetches_ssd_since: None,
+            has_lost_ssd_items: false,
             reported_at,
             pause,
             has_reported_as_primary,
@@ -202,6 +205,7 @@ impl ServerHost {
         let HostParts { clustering, first_core, .. } = &self.parts;
         let before = std::mem::replace(&mut clustering.copy().donor, grant.donor);
         if before.is_some() && grant.donor.is_none() && self.state().fetches_ssd_since.is_some() {
+            self.state().has_lost_ssd_items = true;
             tracing::warn!("the fetch from a replica has ended before all its SSD items arrived; the others are lost");
         }
         if before != grant.donor {
@@ -282,8 +286,9 @@ impl Host for ServerHost {
         let (is_loading_files, copy) = (self.is_loading_files(), clustering.copy().clone());
         let is_syncing = link.is_syncing && copy.donor.is_none();
         // The donor will discard its SSD items when it syncs with this node, so the fetch is incomplete without them.
-        let fetches_ssd = state.has_reported_as_primary && copy.donor.is_some() && link.is_receiving_ssd_items;
+        let fetches_ssd = copy.donor.is_some() && link.is_receiving_ssd_items;
         state.fetches_ssd_since = fetches_ssd.then(|| state.fetches_ssd_since.unwrap_or(self.now()));
+        state.has_lost_ssd_items &= replica_role.lacks_ssd_items();
         let is_partial = state.fetches_ssd_since.is_some_and(|at| self.now() < at + SSD_FETCH_MAX.of(timing.lease));
         let position = if clustering.has_copy() && !is_partial { copy.position } else { Position::default() };
         let common = Report {
@@ -304,7 +309,7 @@ impl Host for ServerHost {
         }
         let ReplicaLinkStats { has_halted, whole_until_ms, .. } = link;
         // A replica that has moved to another shard still has the offset of its old one.
-        let (offset, stale_for) = if clustering.has_copy() {
+        let (offset, stale_for) = if clustering.has_copy() && !is_partial {
             (link.offset, self.lag(&link).map(|lag| lag.max(unsure_for)))
         } else {
             (0, None)
@@ -325,7 +330,8 @@ impl Host for ServerHost {
             Some((at, failover)) => (Some(self.now() - at), failover.loss.at_ms),
             None => (stale_for, whole_until_ms),
         };
-        let promotion = self.promotion(timing.lease, state.missed, link.is_receiving_ssd_items);
+        let lacks_ssd_items = link.is_receiving_ssd_items || state.has_lost_ssd_items;
+        let promotion = self.promotion(timing.lease, state.missed, lacks_ssd_items);
         Report { offset, stale_for, has_halted, whole_until_ms, promotion, ..common }
     }
 
