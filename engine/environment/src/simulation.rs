@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use client::SimulatedNetwork;
 use object_store::ObjectStore;
+use rustix::event::PollFd;
 use tokio::runtime::Runtime;
 
-/// A simulated host. Its sockets and files are real descriptors, whose other ends and timing it controls.
+/// A simulated host. Its sockets and files have real descriptors, but it controls their data and timing.
 pub trait Simulation: SimulatedNetwork {
     /// The function that reads the time since boot, in nanoseconds.
     fn stopwatch(&self) -> fn() -> u64;
@@ -22,8 +23,8 @@ pub trait Simulation: SimulatedNetwork {
     fn sleeper(&self) -> fn(Duration);
     /// Runs other threads until `is_ready` returns true, or `timeout` has passed.
     fn wait(&self, timeout: Duration, is_ready: &mut dyn FnMut() -> bool);
-    /// Like `wait`, for a condition that only an event on one of `descriptors` can change.
-    fn wait_for_events(&self, descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool);
+    /// Waits for an event on any of `descriptors`, and sets their events. Returns false after `timeout`.
+    fn poll(&self, descriptors: &mut [PollFd<'_>], timeout: Duration) -> bool;
     /// Waits for an event of an epoll instance whose registrations are all edge-triggered.
     fn wait_for_epoll(&self, epoll: BorrowedFd<'_>, timeout: Duration);
     /// Starts a thread.

@@ -50,12 +50,7 @@ impl Environment {
     /// Waits for an event on any of `sockets`. Returns false after `timeout`, or after a signal.
     pub fn poll(self, sockets: &mut [PollFd<'_>], timeout: Duration) -> io::Result<bool> {
         if let Some(simulation) = self.simulation {
-            let (watched, mut is_ready) = (sockets.to_vec(), false);
-            simulation.wait_for_events(&Vec::from_iter(watched.iter().map(AsFd::as_fd)), timeout, &mut || {
-                is_ready = poll(sockets, Some(&Timespec::default())) != Ok(0);
-                is_ready
-            });
-            return Ok(is_ready);
+            return Ok(simulation.poll(sockets, timeout));
         }
         match poll(sockets, Timespec::try_from(timeout).ok().as_ref()) {
             Err(rustix::io::Errno::INTR) => Ok(false),

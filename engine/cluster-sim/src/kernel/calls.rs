@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -14,15 +14,16 @@ use std::time::Duration;
 use client::SimulatedNetwork;
 use environment::{FOREVER, Simulation};
 use object_store::ObjectStore;
+use rustix::event::PollFd;
 use socket2::SockRef;
 use tokio::runtime::Runtime;
 
 use super::bucket::Bucket;
-use super::events::{self, TIMED_OUT};
+use super::events::{IN, Kind, ObjectId};
 use super::host::{Clocks, Host, now};
-use super::libraries::{CLOCKS, LOOP_EXIT, LOOP_SLEEP, receive_now};
-use super::network;
+use super::libraries::{CLOCKS, LOOP_EXIT, LOOP_SLEEP};
 use super::threads::{self, ProcessId, sleep};
+use super::{network, sockets};
 
 /// The kernel of whichever process is running.
 #[derive(Debug)]
@@ -59,25 +60,33 @@ fn transfer(
         |result: &io::Result<usize>| result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
     let mut result = call();
     if would_block(&result) && !SockRef::from(socket).nonblocking()? {
-        threads::wait_for_change(&[socket.as_fd()], timeout(socket)?.unwrap_or(FOREVER), &mut || {
-            result = call();
-            !would_block(&result)
-        });
+        threads::wait_for_change(
+            &[ObjectId::awaited(socket.as_fd())],
+            timeout(socket)?.unwrap_or(FOREVER),
+            &mut || {
+                result = call();
+                !would_block(&result)
+            },
+        );
     }
     result
 }
 
 impl SimulatedNetwork for Kernel {
     fn receive(&self, socket: &UnixStream, out: &mut [u8]) -> io::Result<usize> {
-        transfer(socket, UnixStream::read_timeout, || receive_now(socket, out))
+        transfer(socket, UnixStream::read_timeout, || (&*socket).read(out))
     }
 
     fn send(&self, socket: &UnixStream, bytes: &[u8]) -> io::Result<usize> {
-        transfer(socket, UnixStream::write_timeout, || SockRef::from(socket).send_with_flags(bytes, libc::MSG_DONTWAIT))
+        transfer(socket, UnixStream::write_timeout, || (&*socket).write(bytes))
     }
 
     fn addresses(&self, socket: BorrowedFd<'_>) -> io::Result<(SocketAddr, SocketAddr)> {
-        network::addresses(socket).ok_or_else(|| io::ErrorKind::Unsupported.into())
+        let addresses = match ObjectId::of(socket.as_raw_fd()).map(ObjectId::kind) {
+            Some(Kind::Stream(id)) => network::addresses(id),
+            _ => None,
+        };
+        addresses.ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 }
 
@@ -98,13 +107,14 @@ impl Simulation for Kernel {
         threads::wait(&[], timeout, is_ready);
     }
 
-    fn wait_for_events(&self, descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-        threads::wait(descriptors, timeout, is_ready);
+    fn poll(&self, descriptors: &mut [PollFd<'_>], timeout: Duration) -> bool {
+        let objects = Vec::from_iter(descriptors.iter().map(|descriptor| ObjectId::awaited(descriptor.as_fd())));
+        threads::wait(&objects, timeout, &mut || sockets::poll_now(descriptors));
+        sockets::poll_now(descriptors)
     }
 
     fn wait_for_epoll(&self, epoll: BorrowedFd<'_>, timeout: Duration) {
-        wait_for_epoll(epoll, timeout);
-        TIMED_OUT.set(Some(epoll.as_raw_fd()).filter(|epoll| !events::is_ready(*epoll)));
+        wait_for_epoll(ObjectId::awaited(epoll), timeout);
     }
 
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) {
@@ -134,11 +144,11 @@ impl Simulation for Kernel {
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<OwnedFd> {
-        network::listen(address)
+        Ok(sockets::open(network::listen(address)?, 0))
     }
 
     fn connect(&self, address: SocketAddr) -> Option<io::Result<OwnedFd>> {
-        network::connect(address)
+        Some(network::connect(address)?.map(|socket| sockets::open(socket, 0)).map_err(io::Error::from))
     }
 
     fn bucket(&self) -> Arc<dyn ObjectStore> {
@@ -161,7 +171,6 @@ impl Simulation for Kernel {
     }
 }
 
-fn wait_for_epoll(epoll: BorrowedFd<'_>, timeout: Duration) {
-    events::watch(epoll);
-    threads::wait(&[epoll], timeout, &mut || events::is_ready(epoll.as_raw_fd()));
+fn wait_for_epoll(epoll: ObjectId, timeout: Duration) {
+    threads::wait(&[epoll], timeout, &mut || epoll.readiness(IN) != 0);
 }

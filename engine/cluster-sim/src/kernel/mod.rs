@@ -10,6 +10,8 @@ mod network;
 mod random;
 mod scheduler;
 #[allow(unsafe_code)]
+mod sockets;
+#[allow(unsafe_code)]
 mod threads;
 
 pub use self::bucket::{bucket_objects, lose_object, set_bucket_faults};

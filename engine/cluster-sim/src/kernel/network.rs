@@ -1,34 +1,30 @@
-//! TCP between the hosts.
+//! TCP between the hosts, and socket pairs within a process. All bytes stay in memory.
 //!
 //! ```text
-//!   a process <--unix socket--> End --packets in flight--> End <--unix socket--> another process
+//!   a process --send--> End::sent --after the latency--> the other End::received --receive--> another process
 //! ```
-//!
-//! Unix sockets deliver within the call that writes, so they add no randomness. The name of an end's socket has the
-//! connection's addresses.
 //!
 //! Invariant: a connection loses and reorders nothing. A partition holds its packets, as retransmission would.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use environment::FOREVER;
-use socket2::{Domain, SockAddr, SockRef, Socket, Type};
+use rustix::io::Errno;
 
-use super::events;
+use super::events::{CLOSED, IN, Kind, OUT, ObjectId, PEER_CLOSED};
 use super::host::{HostId, now};
 use super::random::random;
 use super::threads::ProcessId;
 
 const LATENCY_US: Range<u64> = 50..300;
 const PACKET_BYTES: usize = 64 << 10;
-/// With this many bytes in flight, a sender's socket fills up.
+/// With this many bytes in flight, a sender's socket is full. A receiver's is with as many unread bytes.
 const WINDOW_BYTES: usize = 256 << 10;
+const BACKLOG_MAX: usize = 1024;
 /// When a packet is offered again to a full socket, and to a host that cannot be reached.
 const FULL_RETRY: Duration = Duration::from_millis(2);
 const RETRANSMIT_MS: Range<u64> = 20..200;
@@ -42,32 +38,38 @@ pub enum LinkFault {
     Delay(Duration),
 }
 
-/// The simulator's end of a process's socket. Ends `2n` and `2n + 1` form a connection.
+/// A process's socket. Ends `2n` and `2n + 1` form a connection.
 struct End {
-    socket: Socket,
+    object: ObjectId,
     process: ProcessId,
-    /// What the process has sent, and when it arrives. An empty packet ends the stream.
+    /// Its own and its peer's. The ends of a socket pair have none, and deliver at once.
+    addresses: Option<(SocketAddr, SocketAddr)>,
+    /// The packets in flight, and when each arrives. An empty packet ends the stream.
     sent: VecDeque<(Duration, Vec<u8>)>,
     sent_bytes: usize,
-    has_ended: bool,
+    sent_at: Duration,
+    received: VecDeque<u8>,
+    has_input_ended: bool,
+    has_output_ended: bool,
 }
 
+struct Listener {
+    object: ObjectId,
+    process: ProcessId,
+    /// The ends that have not been accepted yet. `None` once it is closed.
+    backlog: Option<VecDeque<usize>>,
+}
+
+#[derive(Default)]
 struct Network {
-    ends: BTreeMap<u64, End>,
-    end_count: u64,
+    ends: Vec<End>,
     /// The ends with packets in flight, by the time of the first.
-    arrivals: BTreeSet<(Duration, u64)>,
-    listeners: BTreeMap<SocketAddr, (ProcessId, SockAddr)>,
+    arrivals: BTreeSet<(Duration, usize)>,
+    listeners: BTreeMap<SocketAddr, Listener>,
     faults: BTreeMap<(HostId, HostId), LinkFault>,
-    buffer: Vec<u8>,
 }
 
-thread_local! {
-    static NETWORK: RefCell<Network> = {
-        let (ends, end_count, arrivals, listeners, faults) = Default::default();
-        RefCell::new(Network { ends, end_count, arrivals, listeners, faults, buffer: vec![0; PACKET_BYTES] })
-    };
-}
+thread_local!(static NETWORK: RefCell<Network> = RefCell::default());
 
 /// Impairs one direction of a link.
 pub fn set_link(from: HostId, to: HostId, fault: LinkFault) {
@@ -81,85 +83,132 @@ pub fn heal_links(host: HostId) {
 
 /// Closes all connections of a process. What it has sent still arrives.
 pub fn reset_connections(process: ProcessId) {
-    NETWORK.with_borrow(|network| {
-        network
-            .ends
-            .values()
-            .filter(|end| end.process == process)
-            .for_each(|end| _ = end.socket.shutdown(Shutdown::Both));
+    NETWORK.with_borrow_mut(|network| {
+        for id in 0..network.ends.len() {
+            if network.ends[id].process == process && network.ends[id].addresses.is_some() {
+                network.end_both(id);
+            }
+        }
     });
 }
 
-pub(super) fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
+pub(super) fn listen(address: SocketAddr) -> Result<ObjectId, Errno> {
     NETWORK.with_borrow_mut(|network| {
-        if network.listeners.get(&address).is_some_and(|(process, _)| process.is_alive()) {
-            return Err(io::ErrorKind::AddrInUse.into());
+        if network.listeners.get(&address).is_some_and(|listener| listener.process.is_alive()) {
+            return Err(Errno::ADDRINUSE);
         }
-        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        // The kernel chooses an abstract name.
-        socket.bind(&SockAddr::unix("")?).and_then(|()| socket.listen(1024))?;
-        network.listeners.insert(address, (ProcessId::current(), socket.local_addr()?));
-        Ok(socket.into())
+        let (object, process) = (ObjectId::new(Kind::Listener(address), 0), ProcessId::current());
+        network.listeners.insert(address, Listener { object, process, backlog: Some(VecDeque::new()) });
+        Ok(object)
     })
 }
 
-pub(super) fn connect(address: SocketAddr) -> Option<io::Result<OwnedFd>> {
+/// `None` if no answer will come.
+pub(super) fn connect(address: SocketAddr) -> Option<Result<ObjectId, Errno>> {
     NETWORK.with_borrow_mut(|network| {
-        let (own, refused) = (ProcessId::current(), Some(Err(rustix::io::Errno::CONNREFUSED.into())));
-        let Some((peer, name)) = network.listeners.get(&address).cloned() else { return refused };
-        if !network.reaches(own, peer) || !network.reaches(peer, own) {
-            return None;
-        }
-        if !peer.is_alive() {
-            return refused;
-        }
-        let accepting = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None).expect("a descriptor is free");
-        match accepting.connect(&name) {
-            // The backlog is full.
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
-            Err(_) => return refused,
-            Ok(()) => {}
-        }
-        let (socket, connecting) = Socket::pair(Domain::UNIX, Type::STREAM, None).expect("descriptors are free");
-        let source = SocketAddr::new(address.ip(), 40_000 + (network.end_count % 20_000) as u16);
-        let added = network
-            .add(connecting, own, [source, address])
-            .and_then(|()| network.add(accepting, peer, [address, source]));
-        added.expect("the names are unique");
-        Some(Ok(socket.into()))
+        let (own, refused, id) = (ProcessId::current(), Some(Err(Errno::CONNREFUSED)), network.ends.len());
+        let Some(&Listener { object, process: peer, .. }) = network.listeners.get(&address) else { return refused };
+        (network.reaches(own, peer) && network.reaches(peer, own)).then_some(())?;
+        let Some(backlog) = network.backlog(address).filter(|_| peer.is_alive()) else { return refused };
+        (backlog.len() < BACKLOG_MAX).then(|| backlog.push_back(id + 1))?;
+        let source = SocketAddr::new(address.ip(), 40_000 + (id % 20_000) as u16);
+        let [socket, _] = [(own, (source, address)), (peer, (address, source))].map(|it| network.add(it.0, Some(it.1)));
+        object.update(IN, IN);
+        Some(Ok(socket))
     })
 }
 
-pub(super) fn addresses(socket: BorrowedFd<'_>) -> Option<(SocketAddr, SocketAddr)> {
-    let name = SockRef::from(&socket).peer_addr().ok()?;
-    let mut words = str::from_utf8(name.as_abstract_namespace()?).ok()?.split(' ');
-    Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
+pub(super) fn accept(address: SocketAddr) -> Result<ObjectId, Errno> {
+    NETWORK.with_borrow_mut(|network| {
+        let listener = network.listeners[&address].object;
+        let backlog = network.backlog(address).expect("a closed listener has no descriptor");
+        let id = backlog.pop_front().ok_or(Errno::AGAIN)?;
+        listener.update(if backlog.is_empty() { 0 } else { IN }, 0);
+        Ok(network.ends[id].object)
+    })
 }
 
-/// Takes what a process has sent to an end. `may_have_ended` if the socket has more to tell than its data.
-pub(super) fn read(id: u64, may_have_ended: bool) {
-    NETWORK.with_borrow_mut(|network| network.read(id, may_have_ended));
+pub(super) fn pair() -> [ObjectId; 2] {
+    NETWORK.with_borrow_mut(|network| [(); 2].map(|()| network.add(ProcessId::current(), None)))
+}
+
+pub(super) fn addresses(id: usize) -> Option<(SocketAddr, SocketAddr)> {
+    NETWORK.with_borrow(|network| network.ends[id].addresses)
+}
+
+/// Takes as much of `parts` as the window has room for.
+pub(super) fn send<'p>(id: usize, parts: impl Iterator<Item = &'p [u8]>) -> Result<usize, Errno> {
+    NETWORK.with_borrow_mut(|network| {
+        let room = network.room(id);
+        if network.ends[id].has_output_ended {
+            return Err(Errno::PIPE);
+        } else if room == 0 {
+            return Err(Errno::AGAIN);
+        }
+        let mut count = 0;
+        for part in parts {
+            let part = &part[..part.len().min(room - count)];
+            part.chunks(PACKET_BYTES).for_each(|packet| network.transmit(id, packet));
+            count += part.len();
+        }
+        network.publish(id, 0);
+        Ok(count)
+    })
+}
+
+pub(super) fn receive(id: usize, out: &mut [u8], is_peeking: bool) -> Result<usize, Errno> {
+    NETWORK.with_borrow_mut(|network| {
+        let end = &mut network.ends[id];
+        if end.received.is_empty() && !end.has_input_ended {
+            return Err(Errno::AGAIN);
+        }
+        let (count, (front, back)) = (out.len().min(end.received.len()), end.received.as_slices());
+        let (first, second) = out[..count].split_at_mut(count.min(front.len()));
+        first.copy_from_slice(&front[..first.len()]);
+        second.copy_from_slice(&back[..second.len()]);
+        end.received.drain(..if is_peeking { 0 } else { count });
+        [id, id ^ 1].into_iter().for_each(|id| network.publish(id, 0));
+        Ok(count)
+    })
+}
+
+pub(super) fn shut_down(id: usize, how: i32) {
+    NETWORK.with_borrow_mut(|network| match how {
+        libc::SHUT_RD => network.end_input(id),
+        libc::SHUT_WR => network.end_output(id),
+        _ => network.end_both(id),
+    });
+}
+
+/// Closes an object that has no descriptor left.
+pub(super) fn close(kind: Kind) {
+    NETWORK.with_borrow_mut(|network| {
+        let ids = match kind {
+            Kind::Stream(id) => [id].into(),
+            Kind::Listener(address) => network.listeners.get_mut(&address).and_then(|it| it.backlog.take())?,
+            Kind::Counter(_) | Kind::Epoll => return None,
+        };
+        for id in ids {
+            network.ends[id].received = VecDeque::new();
+            network.end_both(id);
+        }
+        Some(())
+    });
 }
 
 /// Delivers the packets that are due, and returns when the next one is.
 pub(super) fn deliver() -> Duration {
-    let next = || NETWORK.with_borrow(|network| network.arrivals.first().map_or(FOREVER, |(at, _)| *at));
-    while next() <= now() {
-        NETWORK.with_borrow_mut(|network| {
-            let (_, id) = network.arrivals.pop_first().expect("one is due");
-            let was_full = network.ends[&id].sent_bytes >= WINDOW_BYTES;
+    NETWORK.with_borrow_mut(|network| {
+        while let Some(&(at, id)) = network.arrivals.first() {
+            if at > now() {
+                return at;
+            }
+            network.arrivals.pop_first();
             let next = network.deliver(id);
             network.arrivals.extend(next.map(|at| (at, id)));
-            if was_full {
-                network.read(id, true);
-            }
-            if [id, id ^ 1].iter().all(|id| network.ends[id].has_ended && network.ends[id].sent.is_empty()) {
-                [id, id ^ 1].iter().for_each(|id| _ = network.ends.remove(id));
-            }
-        });
-        events::collect();
-    }
-    next()
+        }
+        FOREVER
+    })
 }
 
 impl Network {
@@ -168,62 +217,102 @@ impl Network {
         is_on && self.faults.get(&(from.host(), to.host())) != Some(&LinkFault::Cut)
     }
 
-    fn add(&mut self, socket: Socket, process: ProcessId, [local, peer]: [SocketAddr; 2]) -> io::Result<()> {
-        let (id, unique) = (self.end_count, rustix::fs::fstat(&socket)?.st_ino);
-        socket.bind(&SockAddr::unix(format!("\0{local} {peer} {unique}"))?)?;
-        socket.set_nonblocking(true)?;
-        events::watch_end(socket.as_fd(), id);
-        self.ends.insert(id, End { socket, process, sent: VecDeque::new(), sent_bytes: 0, has_ended: false });
-        self.end_count += 1;
-        Ok(())
+    fn backlog(&mut self, address: SocketAddr) -> Option<&mut VecDeque<usize>> {
+        self.listeners.get_mut(&address)?.backlog.as_mut()
     }
 
-    fn read(&mut self, id: u64, may_have_ended: bool) {
-        let to = self.ends[&(id ^ 1)].process.host();
-        let end = self.ends.get_mut(&id).expect("both ends exist");
-        while !end.has_ended && end.sent_bytes < WINDOW_BYTES {
-            let count = match end.socket.read(&mut self.buffer) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                count => count.unwrap_or(0),
-            };
-            let at = now()
-                + match self.faults.get(&(end.process.host(), to)) {
-                    Some(LinkFault::Delay(time)) => random(*time / 2..=*time),
-                    Some(LinkFault::Cut) | None => Duration::from_micros(random(LATENCY_US)),
-                };
-            self.arrivals.extend(end.sent.is_empty().then_some((at, id)));
-            end.sent.push_back((at, self.buffer[..count].to_vec()));
-            (end.sent_bytes, end.has_ended) = (end.sent_bytes + count, count == 0);
-            if count < PACKET_BYTES && !may_have_ended {
-                return;
-            }
+    fn add(&mut self, process: ProcessId, addresses: Option<(SocketAddr, SocketAddr)>) -> ObjectId {
+        let object = ObjectId::new(Kind::Stream(self.ends.len()), OUT);
+        let (sent, sent_bytes, sent_at, received, has_input_ended, has_output_ended) = Default::default();
+        let end =
+            End { object, process, addresses, sent, sent_bytes, sent_at, received, has_input_ended, has_output_ended };
+        self.ends.push(end);
+        object
+    }
+
+    fn room(&self, id: usize) -> usize {
+        let end = &self.ends[id];
+        WINDOW_BYTES - if end.addresses.is_some() { end.sent_bytes } else { self.ends[id ^ 1].received.len() }
+    }
+
+    /// Updates the readiness of an end. `repeated` is `IN` if more bytes have arrived.
+    fn publish(&self, id: usize, repeated: u32) {
+        let End { object, received, has_input_ended, has_output_ended, .. } = &self.ends[id];
+        let bits = [
+            (!received.is_empty(), IN),
+            (*has_input_ended, IN | PEER_CLOSED),
+            (*has_output_ended || self.room(id) > 0, OUT),
+            (*has_input_ended && *has_output_ended, CLOSED),
+        ];
+        object.update(bits.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, bits)| all | bits), repeated);
+    }
+
+    /// Sends a packet. Bytes that are written at the same time share one.
+    fn transmit(&mut self, id: usize, packet: &[u8]) {
+        let (to, end) = (self.ends[id ^ 1].process, &mut self.ends[id]);
+        if end.addresses.is_none() {
+            return self.arrive(id ^ 1, packet);
+        }
+        end.sent_bytes += packet.len();
+        let may_join = std::mem::replace(&mut end.sent_at, now()) == now() && !packet.is_empty();
+        if let Some((_, last)) = end.sent.back_mut().filter(|it| may_join && it.1.len() + packet.len() <= PACKET_BYTES)
+        {
+            return last.extend_from_slice(packet);
+        }
+        let latency = match self.faults.get(&(end.process.host(), to.host())) {
+            Some(LinkFault::Delay(time)) => random(*time / 2..=*time),
+            Some(LinkFault::Cut) | None => Duration::from_micros(random(LATENCY_US)),
+        };
+        self.arrivals.extend(end.sent.is_empty().then_some((now() + latency, id)));
+        end.sent.push_back((now() + latency, packet.to_vec()));
+    }
+
+    fn arrive(&mut self, id: usize, packet: &[u8]) {
+        if packet.is_empty() {
+            self.end_input(id);
+        } else if self.ends[id].has_input_ended {
+            // The receiver has closed its socket, so the sender's next write fails.
+            self.end_output(id ^ 1);
+        } else {
+            self.ends[id].received.extend(packet);
+            self.publish(id, IN);
         }
     }
 
     /// Delivers the first packet of an end, and returns when to go on.
-    fn deliver(&mut self, id: u64) -> Option<Duration> {
-        let (from, to) = (&self.ends[&id], &self.ends[&(id ^ 1)]);
+    fn deliver(&mut self, id: usize) -> Option<Duration> {
+        let (from, to) = (&self.ends[id], &self.ends[id ^ 1]);
         if !self.reaches(from.process, to.process) {
             return Some(now() + Duration::from_millis(random(RETRANSMIT_MS)));
+        } else if to.received.len() + from.sent[0].1.len() > WINDOW_BYTES && !to.has_input_ended {
+            return Some(now() + FULL_RETRY);
         }
-        let packet = &from.sent[0].1;
-        let written = if packet.is_empty() {
-            to.socket.shutdown(Shutdown::Write).map(|()| 0)
-        } else {
-            (&to.socket).write(packet)
-        };
-        let count = match written {
-            Ok(count) => count,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Some(now() + FULL_RETRY),
-            Err(_) => {
-                // The receiver has closed its socket, so the sender's next write fails.
-                let _ = from.socket.shutdown(Shutdown::Read);
-                packet.len()
-            }
-        };
-        let from = self.ends.get_mut(&id)?;
-        from.sent_bytes -= from.sent[0].1.drain(..count).len();
-        from.sent.pop_front_if(|(_, packet)| packet.is_empty());
-        from.sent.front().map(|(at, _)| *at)
+        // The packet stays first meanwhile, so that a new one is not scheduled twice.
+        let packet = std::mem::take(&mut self.ends[id].sent[0].1);
+        self.arrive(id ^ 1, &packet);
+        self.ends[id].sent.pop_front();
+        self.ends[id].sent_bytes -= packet.len();
+        self.publish(id, 0);
+        self.ends[id].sent.front().map(|(at, _)| *at)
+    }
+
+    fn end_input(&mut self, id: usize) {
+        self.ends[id].has_input_ended = true;
+        self.publish(id, 0);
+    }
+
+    fn end_output(&mut self, id: usize) {
+        if !std::mem::replace(&mut self.ends[id].has_output_ended, true) {
+            self.transmit(id, &[]);
+            self.publish(id, 0);
+        }
+    }
+
+    fn end_both(&mut self, id: usize) {
+        self.end_input(id);
+        self.end_output(id);
+        if self.ends[id].addresses.is_none() {
+            self.end_output(id ^ 1);
+        }
     }
 }

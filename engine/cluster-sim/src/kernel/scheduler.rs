@@ -10,7 +10,7 @@ use environment::FOREVER;
 use super::host::{HostId, NOW, now};
 use super::random::random;
 use super::threads::ProcessId;
-use super::{events, network, threads};
+use super::{network, threads};
 
 /// The time that a thread takes between two waits.
 const STEP_NS: Range<u64> = 1_000..10_000;
@@ -30,7 +30,6 @@ pub fn run<T: 'static>(main: impl FnOnce() -> T + 'static) -> T {
         while !due.is_empty() {
             if threads::resume(due.swap_remove(random(0..due.len()))) {
                 NOW.set(now() + Duration::from_nanos(random(STEP_NS)));
-                events::collect();
                 due.clear();
             }
         }

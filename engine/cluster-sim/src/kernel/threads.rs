@@ -1,12 +1,11 @@
 //! Processes and their threads, which are coroutines. A thread runs, in no time, until it waits.
 //!
-//! Invariant: a thread that waits for descriptors checks its condition again after each event on one of them. Any other
+//! Invariant: a thread that waits for objects checks its condition again after each event on one of them. Any other
 //! waiting thread does whenever another thread of its process has run.
 
 use std::cell::{Cell, RefCell};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::ManuallyDrop;
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::ptr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use environment::FOREVER;
 
+use super::events::ObjectId;
 use super::host::{HostId, now};
 use super::libraries::{CLOCKS, LOOP_EXIT};
 
@@ -36,7 +36,7 @@ struct Process {
 struct Pause {
     until: Duration,
     has_condition: bool,
-    /// The condition depends only on the thread's `descriptors`.
+    /// The condition depends only on the thread's `awaited` objects.
     awaits_events: bool,
     /// It has done more than check its condition.
     has_run: bool,
@@ -48,7 +48,7 @@ struct Thread {
     /// `None` while it runs. It is never unwound: a killed process runs no destructors.
     body: Option<ManuallyDrop<Coroutine<bool, Pause, ()>>>,
     pause: Pause,
-    descriptors: Vec<RawFd>,
+    awaited: Vec<ObjectId>,
     /// Its condition may have changed since it last checked.
     is_woken: bool,
     stalled_until: Duration,
@@ -73,8 +73,8 @@ thread_local! {
     static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     static CURRENT: Cell<ProcessId> = const { Cell::new(ProcessId(0)) };
     static YIELDER: Cell<*const Yielder<bool, Pause>> = const { Cell::new(ptr::null()) };
-    /// The descriptors that the running thread is about to wait for.
-    static AWAITED: RefCell<Vec<RawFd>> = const { RefCell::new(Vec::new()) };
+    /// The objects that the running thread is about to wait for.
+    static AWAITED: RefCell<Vec<ObjectId>> = const { RefCell::new(Vec::new()) };
     static DIGEST: RefCell<DefaultHasher> = RefCell::default();
 }
 
@@ -144,8 +144,8 @@ impl ProcessId {
         });
         let (body, due, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
         THREADS.with_borrow_mut(|all| {
-            let (pause, descriptors, is_woken) = Default::default();
-            all.push(Thread { process: self, name, body, pause, descriptors, is_woken, stalled_until: due, due })
+            let (pause, awaited, is_woken) = Default::default();
+            all.push(Thread { process: self, name, body, pause, awaited, is_woken, stalled_until: due, due })
         });
     }
 
@@ -182,23 +182,26 @@ pub fn sleep(time: Duration) {
     suspend(Pause { until: now() + time, has_run: true, ..Pause::default() });
 }
 
-/// Waits for a condition. If there are `descriptors`, only their events can change it. A wait with a timeout always
+/// Waits for a condition. If there are `objects`, only their events can change it. A wait with a timeout always
 /// lets other threads run first, so that no loop stops the time.
-pub(super) fn wait(descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+pub(super) fn wait(objects: &[ObjectId], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
     if !is_ready() {
-        wait_for_change(descriptors, timeout, is_ready);
+        wait_for_change(objects, timeout, is_ready);
     } else if timeout != FOREVER {
         sleep(Duration::ZERO);
     }
 }
 
 /// Like `wait`, for a condition that has just been false.
-pub(super) fn wait_for_change(descriptors: &[BorrowedFd<'_>], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-    let awaits_events = !descriptors.is_empty();
+pub(super) fn wait_for_change(objects: &[ObjectId], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+    let awaits_events = !objects.is_empty();
     let mut pause = Pause { until: now() + timeout, has_condition: true, awaits_events, has_run: true };
-    descriptors.iter().for_each(|descriptor| super::events::watch(*descriptor));
-    AWAITED.with_borrow_mut(|all| descriptors.iter().for_each(|it| all.push(it.as_raw_fd())));
-    while !(suspend(pause) && is_ready()) && now() < pause.until {
+    AWAITED.with_borrow_mut(|all| all.extend(objects));
+    loop {
+        objects.iter().for_each(|object| object.note_awaited());
+        if suspend(pause) && is_ready() || now() >= pause.until {
+            return;
+        }
         pause.has_run = false;
     }
 }
@@ -225,10 +228,10 @@ fn suspend(pause: Pause) -> bool {
     is_woken
 }
 
-/// Makes the threads that wait for a descriptor check their conditions.
-pub(super) fn wake_for(descriptor: RawFd) {
+/// Makes the threads that wait for an object check their conditions.
+pub(super) fn wake_for(object: ObjectId) {
     THREADS.with_borrow_mut(|all| {
-        let waiting = all.iter_mut().filter(|thread| thread.descriptors.contains(&descriptor));
+        let waiting = all.iter_mut().filter(|thread| thread.awaited.contains(&object) && thread.body.is_some());
         waiting.for_each(Thread::wake);
     });
 }
@@ -267,8 +270,8 @@ pub(super) fn resume(index: usize) -> bool {
         (thread.body, thread.pause) = (Some(body), pause);
         thread.schedule();
         if pause.has_run {
-            thread.descriptors.clear();
-            AWAITED.with_borrow_mut(|awaited| thread.descriptors.append(awaited));
+            thread.awaited.clear();
+            AWAITED.with_borrow_mut(|awaited| thread.awaited.append(awaited));
         }
         pause.has_run
     });

@@ -1,7 +1,8 @@
 //! Wakes the propagation thread. While that thread is running or about to poll the queue, a wake makes no system call.
 
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering, fence};
 use std::task::Wake;
@@ -18,13 +19,14 @@ const IDLE: u8 = 2;
 /// An eventfd, and the state of the thread that polls it.
 pub struct Waker {
     state: AtomicU8,
-    descriptor: OwnedFd,
+    /// A `File` calls the C library, whose functions the cluster simulator replaces.
+    descriptor: File,
 }
 
 impl Waker {
     /// Creates the eventfd.
     pub fn new() -> io::Result<Waker> {
-        let descriptor = eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?;
+        let descriptor = eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?.into();
         Ok(Waker { state: AtomicU8::new(AWAKE), descriptor })
     }
 
@@ -35,7 +37,7 @@ impl Waker {
         let state = self.state.load(Ordering::Relaxed);
         let must_wake = state == IDLE || is_urgent && state == BATCHING;
         if must_wake && self.state.swap(AWAKE, Ordering::AcqRel) != AWAKE {
-            let _ = rustix::io::write(&self.descriptor, &1u64.to_ne_bytes());
+            let _ = (&self.descriptor).write(&1u64.to_ne_bytes());
         }
     }
 
@@ -48,7 +50,7 @@ impl Waker {
     /// Marks the receiver as running, and clears the eventfd.
     pub fn finish_wait(&self) {
         self.state.store(AWAKE, Ordering::Release);
-        let _ = rustix::io::read(&self.descriptor, &mut [0u8; 8]);
+        let _ = (&self.descriptor).read(&mut [0u8; 8]);
     }
 }
 
