@@ -1,29 +1,51 @@
-"""Draws bar charts side by side, with one row per server."""
+"""Draws bar charts side by side, up to three in a row."""
 
+from collections.abc import Mapping, Sequence
 from html import escape
 
-WIDTH, LEFT, TOP, ROW_HEIGHT, LABEL_WIDTH = 796, 110, 60, 26, 60
+WIDTH, LEFT, TOP, ROW_HEIGHT, LABEL_WIDTH, COLUMNS_MAX = 796, 110, 60, 26, 60, 3
+BLUE, GRAY = "#0969da", "#9aa4af"
+PART_COLORS = [BLUE, GRAY, "#d4760a", "#8250df"]
+# The parts of each bar, by its label.
+Panel = Mapping[str, Sequence[float]]
 
 
-def bars(panels: dict[str, dict[str, float]]) -> str:
-    """A panel's name has its title and its subtitle, separated by a semicolon."""
-    servers = list(dict.fromkeys(server for values in panels.values() for server in values))
-    height, panel_width = TOP + ROW_HEIGHT * len(servers) + 10, (WIDTH - LEFT) // len(panels)
-    parts = [
+def bars(panels: Mapping[str, Panel], parts: Sequence[str] = (), has_one_scale: bool = False) -> str:
+    """A panel's name has its title and its subtitle, separated by a semicolon. `parts` names the parts of each bar."""
+    labels = list(dict.fromkeys(label for panel in panels.values() for label in panel))
+    columns, row_height = min(len(panels), COLUMNS_MAX), TOP + ROW_HEIGHT * len(labels)
+    panel_width, bottom = (WIDTH - LEFT) // columns, row_height * -(-len(panels) // columns)
+    height, shapes = bottom + (44 if parts else 10), []
+    for number, (name, panel) in enumerate(panels.items()):
+        x, top = LEFT + number % columns * panel_width, number // columns * row_height
+        title, subtitle = name.split("; ")
+        shapes += [text(x, top + 26, title, ' font-weight="bold"'), text(x, top + 44, subtitle, ' fill="#59636e"')]
+        longest = max(sum(bar) for it in (panels.values() if has_one_scale else [panel]) for bar in it.values())
+        scale = (panel_width - LABEL_WIDTH) / (longest or 1)
+        for row, label in enumerate(labels):
+            y, end = top + TOP + row * ROW_HEIGHT, x
+            shapes += [text(16, y + 14, label)] if x == LEFT else []
+            colors = [GRAY] if "Pinion" in labels and label != "Pinion" else PART_COLORS
+            for value, color in zip(panel.get(label, ()), colors, strict=False):
+                shapes.append(box(end, y, round(value * scale), color))
+                end += round(value * scale)
+            shapes += [text(end + 6, y + 14, figure(sum(panel[label])))] if label in panel else []
+    for number, (part, color) in enumerate(zip(parts, PART_COLORS, strict=False)):
+        shapes += [box(LEFT + number * 120, bottom + 10, 18, color), text(LEFT + number * 120 + 24, bottom + 24, part)]
+    frame = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"',
         ' font-family="Helvetica, Arial, sans-serif" font-size="13" fill="#1f2328">',
         f'<rect x="0.5" y="0.5" width="{WIDTH - 1}" height="{height - 1}" rx="8" fill="#f6f8fa" stroke="#d1d9e0"/>',
-        *(text(16, TOP + row * ROW_HEIGHT + 14, server) for row, server in enumerate(servers)),
     ]
-    for column, (name, values) in enumerate(panels.items()):
-        x, (title, subtitle) = LEFT + column * panel_width, name.split("; ")
-        parts += [text(x, 26, title, ' font-weight="bold"'), text(x, 44, subtitle, ' fill="#59636e"')]
-        for server, value in values.items():
-            y, color = TOP + servers.index(server) * ROW_HEIGHT, "#0969da" if server == "Pinion" else "#9aa4af"
-            width = round(value / max(values.values()) * (panel_width - LABEL_WIDTH))
-            parts.append(f'<rect x="{x}" y="{y}" width="{width}" height="18" fill="{color}"/>')
-            parts.append(text(x + width + 6, y + 14, f"{value:.3g}"))
-    return "\n".join([*parts, "</svg>\n"])
+    return "\n".join([*frame, *shapes, "</svg>\n"])
+
+
+def figure(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def box(x: int, y: int, width: int, color: str) -> str:
+    return f'<rect x="{x}" y="{y}" width="{width}" height="18" fill="{color}"/>'
 
 
 def text(x: int, y: int, content: str, style: str = "") -> str:

@@ -25,9 +25,9 @@ class Run:
     def __init__(self, resumes: bool) -> None:
         self.directory = TARGET / "results" / "output"
         self.commands: list[str] = []
-        # What sections have found, for the table of promises and for the chart.
+        # What sections have found, for the table of promises and for each number of threads in the chart.
         self.findings: dict[str, list[str]] = {}
-        self.bars: dict[str, dict[str, float]] = {}
+        self.bars: dict[int, dict[str, dict[str, list[float]]]] = {}
         if not (resumes and (self.directory / "commit").exists()):
             self.build()
         os.environ["PATH"] = f"{self.directory}:{ROOT / 'scripts'}:{os.environ['PATH']}"

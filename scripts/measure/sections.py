@@ -7,27 +7,24 @@ import re
 import shutil
 import statistics
 import subprocess
-from collections.abc import Callable, Iterable, Sequence
+import tempfile
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
-from . import chart
-from .run import BUILD, Run
+from . import chart, compare, experiments
+from .run import BUILD, NotMeasured, Run
+from .server import ServerError, joined, serve, server_cores
+from .tables import printed_table, table
 
-PEERS = "--servers pinion,pogocache,valkey"
-NAMES = {"pinion": "Pinion", "valkey": "Valkey", "redis": "Redis", "floor": "Floor", "pinion-ssd": "With the tier"}
 OTHER_PROGRAMS = ["pogocache", "valkey-server", "redis-server", "memcached", "memtier_benchmark", "redis-benchmark"]
-# With fewer CPUs, a server on several cores has to share them with the load.
-LARGE_CPU_COUNT = 8
 PROMISES = {
     "latency": ("[Sub-millisecond](#tail-latency)", "No step holds a core for more than 1 ms of CPU"),
+    "waiting": ("[Nobody waits for a stranger](#beside-slow-clients)", "A slow client delays only those who feed it"),
     "order": ("[One order](#order)", "Clients cannot tell many cores from one"),
     "memory": ("[A real memory limit](#the-memory-limit)", "Within 2% of `maxmemory`; buffers evict at most 12.5%"),
     "loss": ("[Nothing lost silently](#cluster-failover)", "No confirmed write is lost; other losses are reported"),
     "cpu": ("[Least CPU](#cpu-per-request)", "At most the best other server's CPU; 0.7 times with pipelining"),
 }
-# Each server's CPU microseconds per request, by round.
-Rounds = dict[str, list[float]]
 
 
 def setup(run: Run) -> str:
@@ -46,61 +43,22 @@ def setup(run: Run) -> str:
     return table(["Date", datetime.date.fromtimestamp(commit.stat().st_mtime)], rows)
 
 
-def cpu(run: Run) -> str:
-    saturated = cpu_rounds(run.report("cpu", "compare -P 1,16 -r 11 -s 0.3"), "Pipeline {pipeline}")
-    for load, servers in saturated.items():
-        charted = {name: statistics.median(it) for name, it in servers.items() if name not in ("Floor", "memcached")}
-        run.bars[f"CPU per request, µs; {load.lower().replace('pipeline 1', 'pipeline of 1')}"] = charted
-    loads: dict[str, Rounds] = {}
-    for generator, program, seconds in [("memtier", "memtier_benchmark", 1), ("redis-benchmark", "", 0.4)]:
-        if shutil.which(program or generator):
-            report = run.report(generator, f"compare {PEERS} -r 7 -s {seconds} --generator {generator}")
-            loads |= cpu_rounds(report, generator + ", pipeline {pipeline}")
-    report = run.report("light", f"compare {PEERS} -r 7 -s 0.4 -P 1 --rate 10000")
-    loads |= cpu_rounds({"cells": [cell for cell in report["cells"] if cell["open_rate"]]}, "10,000 requests/s")
-    for ending, name in [(" 1", "without pipelining"), (" 16", "with pipelining"), ("/s", "under light load")]:
-        chosen = [servers for load, servers in (saturated | loads).items() if load.endswith(ending)]
-        if shares := sorted({f"{max(found):.2f}" for servers in chosen if (found := pinion_over_peers(servers))}):
-            run.found("cpu", f"{' to '.join(dict.fromkeys([shares[0], shares[-1]]))} times {name}.")
-    return cpu_table(saturated) + "\n\n" + cpu_table(loads)
-
-
-def workloads(run: Run) -> str:
-    kinds = ["4 KiB values:-d 4k --keys 20000", "64 KiB values:-d 64k --keys 2000", "MGET of 100:--keys-per-get 100"]
-    flags = " ".join(f"--workload '{kind}'" for kind in kinds)
-    strings = run.report("strings", f"compare {PEERS} -P 1 -r 5 -s 0.3 {flags}")
-    types = run.report("types", "compare --servers pinion,valkey -P 16 -r 5 -s 0.2 --types")
-    return cpu_table(cpu_rounds(strings, "{workload}") | cpu_rounds(types, "{workload}, pipeline 16"))
-
-
-def cores(run: Run) -> str:
-    is_large = len(os.sched_getaffinity(0)) >= LARGE_CPU_COUNT
-    flags = "" if is_large else " --cores 2 -w uniform -r 7 -s 0.3 --warm-up 0.2 --server-flags '--spin-us 0'"
-    heads, *rows = printed_table(run.text("cores", f"pinion-bench scale{flags}"))
-    return table(heads, rows)
-
-
-def overhead(run: Run) -> str:
-    rows: dict[str, list[float]] = {}
-    for it in run.report("overhead", f"compare {PEERS},redis,memcached --memory --sizes 64,200")["memory"]:
-        row = rows.setdefault(NAMES.get(it["server"], it["server"]), [it["rss_before"] / 1e6])
-        row.append(it["rss_after"] / it["items"] - it["key_bytes"] - it["value_bytes"])
-    run.bars["Overhead per item, bytes; 64-byte values"] = {it: rows[it][1] for it in rows if it != "memcached"}
-    cells = [[name, *(f"{figure:.1f}" for figure in row)] for name, row in rows.items()]
-    return table(["Server", "Empty, MB", "64-byte values", "200-byte values"], cells)
-
-
 def capacity(run: Run) -> str:
     index = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")).glob("registry/index/*/.cache/**/*")
     records = {it for file in index if file.is_file() for it in file.read_bytes().split(b"\0") if it[:1] == b"{"}
     (run.directory / "crates.json").write_bytes(b"\n".join(sorted(records)))
-    output = run.text("capacity", "capacity 400 4096")
-    output += run.text("compressed", "capacity crates.json --mib 96") if records else ""
     rows = []
-    for source, count, size, lines in re.findall(r"(\S+): (\S+) values of (\S+) bytes.*\n((?:  .*\n)+)", output):
-        label = f"Random, {size} bytes" if source.isdecimal() else f"{count} JSON records, {size} bytes on average"
-        rows.append([label, *("".join(re.findall(r"(\S+) items per", line)) for line in lines.splitlines())])
-    return table(["Values", "Pinion", "Valkey", "memcached"], rows)
+    for threads in (len(server_cores()), 1):
+        command = f"capacity --threads {threads}"
+        output = run.text(f"capacity-{threads}", f"{command} 400 4096")
+        output += run.text(f"compressed-{threads}", f"{command} crates.json --mib 96") if records else ""
+        for source, count, size, lines in re.findall(r"(\S+): (\S+) values of (\S+) bytes.*\n((?:  .*\n)+)", output):
+            label = f"Random, {size} bytes" if source.isdecimal() else f"{count} JSON records, {size} bytes on average"
+            counts = ("".join(re.findall(r"(\S+) items per", line)) for line in lines.splitlines())
+            rows.append([label, str(threads), *counts])
+    labels = [row[0] for row in rows]
+    rows.sort(key=lambda row: labels.index(row[0]))
+    return table(["Values", "Threads", "Pinion", "Valkey", "memcached"], rows)
 
 
 def accounts(run: Run) -> str:
@@ -123,6 +81,18 @@ def tail(run: Run) -> str:
     alone, beside = (f"{max(corrected[it]):.2f} ms (raw {max(raw[it]):.1f})" for it in (slice(1), slice(1, None)))
     run.found("latency", f"Corrected p99.9: {alone} alone, up to {beside} beside other work.")
     return "![p99.9 of each server beside each kind of work](../images/tail.svg)"
+
+
+def bystander(run: Run) -> str:
+    output = run.text("bystander", "bystander")
+    rows = [row for row in printed_table(output) if row[2] == "Pinion"]
+    alone, beside = (max(float(row[4]) for row in rows if (row[0] == "Nothing") == it) for it in (True, False))
+    run.found("waiting", f"A bystander's p99: up to {alone} ms alone, and up to {beside} ms beside slow clients.")
+    return output.strip()
+
+
+def search(run: Run) -> str:
+    return run.text("search", "search-speed 20000 100000").strip()
 
 
 def ticks(run: Run) -> str:
@@ -158,19 +128,40 @@ def failover(run: Run) -> str:
 
 
 def ssd(run: Run) -> str:
-    tier = run.directory / "ssd"
-    tier.mkdir(exist_ok=True)
     flags = '--limit-mib 64 --keys 300000 -d 1000 --server "pinion-ssd=pinion --l2-path=$PWD/ssd --l2-size=1gb"'
+    tier, rows = run.directory / "ssd", []
     try:
-        cells = run.report("ssd", f"compare --servers pinion -P 1 -r 7 -s 0.5 {flags}")["cells"]
+        tier.mkdir(exist_ok=True)
+        for threads, report in compare.compare(run, "ssd", f"--servers pinion -P 1 -r 7 -s 0.5 {flags}"):
+            for file in tier.iterdir():
+                file.unlink()
+            for it in report["cells"]:
+                keys = ("rate", "cpu_us_per_request")
+                rate, cpu_us = (statistics.median(one[key] for one in it["rounds"]) for key in keys)
+                has_tier, hit_ratio = it["server"] == "pinion-ssd", it["hits"] / (it["hits"] + it["misses"])
+                rows.append(["Yes" if has_tier else "No", threads, f"{hit_ratio:.1%}", f"{rate:,.0f}", f"{cpu_us:.1f}"])
     finally:
         shutil.rmtree(tier)
-    rows = []
-    for it in cells:
-        rate, cpu_us = (statistics.median(one[key] for one in it["rounds"]) for key in ("rate", "cpu_us_per_request"))
-        hit_ratio = it["hits"] / (it["hits"] + it["misses"])
-        rows.append([NAMES[it["server"]], f"{hit_ratio:.1%}", f"{rate:,.0f}", f"{cpu_us:.1f}"])
-    return table(["Server", "Hits", "Requests/s", "CPU µs/request"], rows)
+    return table(["SSD tier", "Threads", "Hits", "Requests/s", "CPU µs/request"], sorted(rows, key=lambda row: row[0]))
+
+
+def large(run: Run) -> str:
+    rows, flags = [], "--maxmemory 512mb --l2-size 4gb --l2-item-size 16kb"
+    for size, title in [("256k", "256 KiB"), ("4m", "4 MiB"), ("32m", "32 MiB")]:
+        for cores in (server_cores(), server_cores()[:1]):
+            run.commands.append(f"pinion --cores {joined(cores)} {flags} --l2-path ssd &")
+            with tempfile.TemporaryDirectory(dir=run.directory) as tier:
+                try:
+                    with serve("pinion", cores, *flags.split(), "--l2-path", tier) as server:
+                        command = f"pinion-bench kv-cache --block-bytes {size} --total-bytes 2g"
+                        output = run.text(f"large-{size}-{len(cores)}", command, more_flags=f" --port {server.port}")
+                except ServerError as error:
+                    raise NotMeasured(error) from error
+            phases = {cells[0]: cells for line in output.splitlines() if (cells := re.split(r"  +", line.strip()))}
+            whole, peak = (re.findall(it, output)[0] for it in (r"whole prompts +(\S+)", r"(\S+) x maxmemory"))
+            rows.append([title, len(cores), whole, peak, phases["write"][3], phases["read"][3], phases["read"][6]])
+    heads = ["Values", "Threads", "Whole prompts", "Peak / `maxmemory`", "Write MB/s", "Read MB/s", "Small GET p99"]
+    return table(heads, rows)
 
 
 def staleness(run: Run) -> str:
@@ -179,50 +170,16 @@ def staleness(run: Run) -> str:
 
 
 def promises(run: Run) -> str:
-    if run.bars:
-        (run.directory / "results.svg").write_text(chart.bars(run.bars))
+    if panels := {name: panel for row in run.bars.values() for name, panel in row.items()}:
+        (run.directory / "results.svg").write_text(chart.bars(panels))
     rows = [[*cells, " ".join(run.findings.get(name, ["Not measured."]))] for name, cells in PROMISES.items()]
     return table(["Promise", "Target", "Measured"], rows)
 
 
-def cpu_rounds(report: Any, label: str) -> dict[str, Rounds]:
-    loads: dict[str, Rounds] = {}
-    for cell in report["cells"]:
-        rounds = [it["cpu_us_per_request"] for it in cell["rounds"]]
-        loads.setdefault(label.format(**cell), {})[NAMES.get(cell["server"], cell["server"])] = rounds
-    return loads
-
-
-def ratios(servers: Rounds, name: str) -> list[float]:
-    return [other / own for other, own in zip(servers[name], servers["Pinion"], strict=True)]
-
-
-def pinion_over_peers(servers: Rounds) -> list[float]:
-    return [1 / statistics.median(ratios(servers, name)) for name in servers if name not in ("Pinion", "Floor")]
-
-
-def cpu_table(loads: dict[str, Rounds]) -> str:
-    def cell(servers: Rounds, name: str) -> str:
-        if name == "Pinion":
-            return f"{statistics.median(servers[name]):.3g} µs"
-        low, median, high = statistics.quantiles(ratios(servers, name), method="inclusive")
-        return f"{median:.2f}× ({low:.2f}–{high:.2f})"
-
-    names = list(dict.fromkeys(name for servers in loads.values() for name in servers))
-    rows = [[load, *(cell(it, name) if name in it else "" for name in names)] for load, it in loads.items()]
-    return table(["Load", *names], rows)
-
-
-def printed_table(output: str) -> list[list[str]]:
-    lines = [line for line in output.splitlines() if line.startswith("|") and line.strip("|:- ")]
-    return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
-
-
-def table(heads: Sequence[object], rows: Iterable[Sequence[object]]) -> str:
-    first, *others = ("| " + " | ".join(map(str, row)) + " |" for row in [heads, *rows])
-    return "\n".join([first, "|---" * len(heads) + "|", *others])
-
-
 # The promises come last, because they summarize the others.
-ORDERED = [setup, cpu, workloads, cores, overhead, capacity, accounts, tail, ticks, order, failover, ssd, staleness]
-SECTIONS: dict[str, Callable[[Run], str]] = {section.__name__: section for section in [*ORDERED, promises]}
+ORDERED: list[Callable[[Run], str]] = [
+    *(setup, compare.cpu, compare.workloads, compare.cores, compare.overhead, capacity, accounts),
+    *(tail, bystander, ticks, order, failover, ssd, large, search, staleness),
+    *(experiments.invalidation, experiments.paths, experiments.growth, promises),
+]
+SECTIONS = {section.__name__: section for section in ORDERED}

@@ -65,6 +65,9 @@ pub struct Options {
     #[arg(long, default_value = "1,3,6,12", value_delimiter = ',')]
     #[arg(value_parser = value_parser!(u16).range(1..=NODES_MAX))]
     nodes: Vec<u16>,
+    /// Number of primaries for `paths`
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(2..=NODES_MAX))]
+    path_nodes: u16,
     /// Commits of `invalidation` for each number of primaries and key distribution
     #[arg(long, default_value_t = 500, value_parser = value_parser!(u64).range(1..=1_000_000))]
     samples: u64,

@@ -12,7 +12,6 @@ use super::servers::Servers;
 use crate::load::counters::latency_histogram;
 use crate::load::report::Latency;
 
-const NODES: usize = 3;
 const SAMPLES_MAX: usize = 5000;
 /// A new cluster is still appointing voters. It counts as settled once its log has not grown for this long.
 const SETTLED_NS: Nanos = 2_000_000_000;
@@ -20,7 +19,8 @@ const SETTLED_NS: Nanos = 2_000_000_000;
 /// Measures the median of each kind of round trip.
 pub fn measure(context: &Context<'_>) -> io::Result<Paths> {
     let (timer, progress) = (&context.timer, context.timer.begin("paths"));
-    let mut servers = Servers::start(context, NODES, "")?;
+    let nodes = usize::from(context.options.path_nodes);
+    let mut servers = Servers::start(context, nodes, "")?;
     let (mut index, mut grown_ns) = (0, timer.now());
     timer.until("the cluster has settled", || {
         let latest = log_index(&mut servers)?;
@@ -49,7 +49,7 @@ pub fn measure(context: &Context<'_>) -> io::Result<Paths> {
     let [ping_us, hit_us, miss_us] = [pings, hits, misses].map(|times| Latency::of(&times).p50_us);
     let query_us = servers.origin_stat("query_p50_us")? as f64;
     let raft_entries = log_index(&mut servers)?.saturating_sub(index);
-    Ok(Paths { nodes: NODES, samples: ids.len() as u64, ping_us, hit_us, miss_us, query_us, raft_entries })
+    Ok(Paths { nodes, samples: ids.len() as u64, ping_us, hit_us, miss_us, query_us, raft_entries })
 }
 
 fn log_index(servers: &mut Servers) -> io::Result<u64> {

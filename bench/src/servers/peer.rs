@@ -99,7 +99,7 @@ impl Kind {
         let (threads, list) = (cores.len(), Vec::from_iter(cores.iter().map(usize::to_string)).join(","));
         let pinion = |resp: u16, memcached: u16| {
             let ports = format!("--port {resp} --memcached-port {memcached}");
-            let options = format!("{ports} --cores {list} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
+            let options = format!("{ports} --cores {list} --maxmemory {limit_mib}mb --metrics-bind");
             // An empty argument disables the metrics, which would bind their default port.
             options.split(' ').map(String::from).chain([String::new()]).collect::<Vec<String>>()
         };

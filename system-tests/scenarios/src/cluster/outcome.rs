@@ -72,6 +72,9 @@ pub struct Rebalance {
     pub slots_moved: usize,
     /// The fewest slot migrations that would give all primaries equal shares.
     pub slots_moved_min: usize,
+    /// The keys that the primaries have gained, by DBSIZE.
+    #[serde(default)]
+    pub keys_moved: u64,
     /// The largest share minus the smallest, in slots.
     pub imbalance: usize,
     /// Latencies of the writes that were redirected.
@@ -132,9 +135,10 @@ impl fmt::Display for Fault {
 
 impl fmt::Display for Rebalance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Rebalance { master_count, took_s, slots_moved, slots_moved_min, imbalance, pauses_s } = self;
+        let Rebalance { master_count, took_s, slots_moved, slots_moved_min, keys_moved, imbalance, pauses_s } = self;
         write!(f, "{master_count} primaries after {}: {slots_moved} slots moved", time(*took_s))?;
-        write!(f, " (at least {slots_moved_min}), imbalance {imbalance}; {} writes redirected", pauses_s.len())?;
+        write!(f, " (at least {slots_moved_min}), imbalance {imbalance}; {} keys moved", grouped(*keys_moved))?;
+        write!(f, "; {} writes redirected", pauses_s.len())?;
         if pauses_s.is_empty() {
             return Ok(());
         }

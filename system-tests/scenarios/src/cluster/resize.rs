@@ -12,6 +12,8 @@ use std::net::SocketAddr;
 use harness::cluster::map::{self, Member};
 use harness::cluster::setup;
 use harness::cluster::shards::SLOT_COUNT;
+use harness::node::Node;
+use harness::query::Query;
 
 use super::handover;
 use super::outcome::{Fault, Rebalance, seconds};
@@ -54,7 +56,7 @@ pub fn shrink(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
 
 fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> io::Result<()> {
     run.take_gaps(&[], fault)?;
-    let (mut began, mut plan) = (0, Vec::new());
+    let (mut began, mut plan, counts_before) = (0, Vec::new(), key_counts(run)?);
     run.until("the cluster accepts no plan", |run| {
         let text = make_plan(run, drained)?;
         plan = map::parse(&text).ok_or_else(|| io::Error::other(format!("invalid plan: {text}")))?;
@@ -81,6 +83,10 @@ fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> 
     let took_s = seconds(run.traffic.clock.now() - began);
     run.take_gaps(&shards, fault)?;
     let shares: Vec<usize> = plan.iter().map(|member| member.each_slot().count()).filter(|share| *share > 0).collect();
+    let is_primary = |address| plan.iter().any(|member| member.address == address && member.primary.is_none());
+    let counts = run.nodes.all.iter().zip(counts_before).zip(key_counts(run)?);
+    let gains = counts.filter(|((node, _), _)| is_primary(node.address));
+    let keys_moved = gains.map(|((_, before), after)| after.saturating_sub(before)).sum();
     fault.rebalance = Some(Rebalance {
         master_count: shares.len(),
         took_s,
@@ -88,10 +94,17 @@ fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> 
         slots_moved_min: drained.map_or(SLOT_COUNT / (run.nodes.count / run.nodes.launch.group_size), |drained| {
             drained.each_slot().count()
         }),
+        keys_moved,
         imbalance: shares.iter().max().zip(shares.iter().min()).map_or(0, |(most, least)| most - least),
         pauses_s: run.traffic.shared().redirects.drain(..).map(seconds).collect(),
     });
     Ok(())
+}
+
+/// The number of keys on each node.
+fn key_counts(run: &Run<'_>) -> io::Result<Vec<u64>> {
+    let count = |node: &Node| node.connect()?.query(&["DBSIZE"], |reply| reply.as_integer()?.try_into().ok());
+    run.nodes.all[..run.nodes.count].iter().map(count).collect()
 }
 
 fn make_plan(run: &mut Run<'_>, drained: Option<&Member>) -> io::Result<String> {
