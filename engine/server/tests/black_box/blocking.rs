@@ -92,6 +92,22 @@ fn a_push_just_after_a_blocked_client_has_closed_is_kept() {
 }
 
 #[test]
+fn a_blocked_client_that_closes_behind_a_large_request_takes_no_element() {
+    let server = Server::start(&[]);
+    let (mut other, value) = (server.client(), "v".repeat(3 << 20));
+    let requests = format!("BLPOP q 0\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
+    // The kernel's buffers sometimes hold all of it.
+    for _ in 0..5 {
+        let mut gone = server.connect();
+        gone.write_all(requests.as_bytes()).unwrap();
+        wait_until_blocked(&mut other, 1);
+        drop(gone);
+        wait_until_blocked(&mut other, 0);
+    }
+    assert_eq!([run(&mut other, "RPUSH q job"), run(&mut other, "LLEN q")], ["int(1)", "int(1)"]);
+}
+
+#[test]
 fn a_blocked_client_is_served_after_its_key_moves_to_another_core() {
     let server = Server::start(&[]);
     let (mut pusher, mut other) = (server.connect(), server.client());

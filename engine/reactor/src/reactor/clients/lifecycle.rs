@@ -20,6 +20,8 @@ use crate::reactor::execute::batch::BatchStorage;
 use crate::reactor::replication::ReplicationEvent;
 use crate::reactor::{doorbell, inbox};
 
+/// A blocked client may queue so many times more requests than another, while there is memory for them.
+const BLOCKED_BACKLOG_FACTOR: usize = 64;
 /// A large value with at least this many bytes missing is received straight into its own buffer.
 ///
 /// Below that, copying is cheaper than switching the receive: a cancel and a new operation take about 2 us, and copying
@@ -299,8 +301,11 @@ fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         economize(core, index);
     }
     let Some(connection) = core.connections.at(index) else { return };
+    // A client closes behind its requests. Until they are received, it would stay blocked, and could take an element.
+    let is_blocked = connection.is_parked && !core.buffers.is_crowded() && connection.is_blocked_as_asked();
+    let limit = if is_blocked { backlog_bytes.saturating_mul(BLOCKED_BACKLOG_FACTOR) } else { backlog_bytes };
     let is_full = lacks_grant
-        || connection.backlog.len() >= connection.backlog_bytes_max(backlog_bytes, is_output_full)
+        || connection.backlog.len() >= connection.backlog_bytes_max(limit, is_output_full)
         || connection.is_throttled && connection.on_run_list;
     let head_bytes = match connection.is_throttled && connection.heads_left == 0 {
         true if core.buffers.is_crowded() => HEAD_BYTES.min(core.buffers.room.receive_bytes),
