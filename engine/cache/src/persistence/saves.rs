@@ -396,8 +396,9 @@ impl SaveState {
             return false;
         }
         let changes = self.changes().saturating_sub(stats.changes_saved);
-        let since_s = now_s.saturating_sub(stats.saved_s.unwrap_or(started_s));
-        let is_backing_off = stats.failure.is_some() && now_s < stats.began_ms / 1000 + RETRY_S;
+        // A wall clock that is set back must not delay saves by as much.
+        let since_s = now_s.abs_diff(stats.saved_s.unwrap_or(started_s));
+        let is_backing_off = stats.failure.is_some() && now_s.abs_diff(stats.began_ms / 1000) < RETRY_S;
         // While writes are refused, no save point would ever be reached.
         let has_failed = stats.failure.is_some();
         !is_backing_off && points.iter().any(|it| has_failed || changes >= it.changes && since_s >= it.seconds)

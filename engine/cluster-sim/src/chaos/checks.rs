@@ -14,6 +14,8 @@ use crate::node::files;
 
 /// A failed primary is replaced within this many leases.
 const FAILOVER_LEASES: u32 = 5;
+/// A stall that causes no failover lasts for at most this many.
+const STALL_LEASES: u32 = 3;
 /// A primary acknowledges writes for at most this many leases after its last write that reaches a healthy replica.
 const UNREPLICATED_LEASES: u32 = 3;
 
@@ -190,9 +192,14 @@ impl Episode<'_> {
         // Replicas that lag by a delay are not promoted at once, and the primary's last reports arrive that much later.
         let delay =
             self.faults.iter().filter_map(|it| it.kind.delay().filter(|_| matches!(it.kind, Kind::Network(..))));
-        // A primary that restarts with the best data keeps its role, and may only then fail for another reason.
-        let fails_twice = self.faults.len() > 1 && self.faults.iter().any(|it| it.kind.ends_process());
-        let outage_max = self.cluster.settings.lease * FAILOVER_LEASES * (1 + u32::from(fails_twice)) + delay.sum();
+        // A primary keeps its role if it restarts with the best data, or if a stall ends just before the failover. It
+        // may only then fail for another reason.
+        let earlier_leases = match self.faults.len() {
+            1 => 0,
+            _ if self.faults.iter().any(|it| it.kind.ends_process()) => FAILOVER_LEASES,
+            _ => STALL_LEASES,
+        };
+        let outage_max = self.cluster.settings.lease * (earlier_leases + FAILOVER_LEASES) + delay.sum();
         let is_late = outage > outage_max && !shard[1..].iter().all(is_barred);
         let has_loaded = self.history.refusals.iter().any(|it| it.1 == shard[0] && it.2.contains("oading"));
         let text = format!("no write for {outage:?}{}", if has_loaded { ", with a loading primary" } else { "" });

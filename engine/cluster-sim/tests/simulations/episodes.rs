@@ -238,6 +238,16 @@ fn no_planned_failover_promotes_a_replica_that_cannot_persist_writes() {
 }
 
 #[test]
+fn a_failed_snapshot_is_retried_although_the_clock_is_set_back() {
+    simulated(|| {
+        let cluster = one_shard(Settings { persistence: "--save=1,1", ..Settings::default() });
+        let node = primary(&cluster, false);
+        pass(&cluster, &[(node, Kind::ClockJump(3_600_000), 0, 3000), (node, Kind::FullDisk, 200, 3000)]);
+        assert!(cluster.server(node).log().contains("snapshot not saved"));
+    });
+}
+
+#[test]
 fn a_replica_that_is_shutting_down_is_not_promoted() {
     simulated(|| {
         let cluster = Cluster::form(Settings { node_count: 6, persistence: "--save=3600,1", ..Settings::default() });
@@ -367,10 +377,12 @@ fn an_empty_successor_fetches_the_ssd_items_of_a_replica_that_may_not_take_over(
         let cluster = one_shard(Settings { has_ssd: true, of_last: "--replica-priority=0", ..Settings::default() });
         let node = cluster.survey().shards[0][0];
         let other = (0..2).find(|it| *it != node).unwrap();
+        cluster.server(node).client().send(&["SET old v", "PINION DEMOTE old", "WAIT 2 0"]);
         let slow = (2, Kind::SlowReads(ms(200)), 0, 8000);
         pass(&cluster, &[(other, Kind::DataLoss, 400, 300), slow, (node, Kind::PowerLoss, 500, 8000)]);
-        let successor = cluster.server(other);
-        assert!(successor.log().contains("fetching the newest writes") && !successor.log().contains("others are lost"));
+        let log = cluster.server(2).log();
+        assert!(log.find("the items on the SSD have been sent").unwrap() < log.find("disconnected").unwrap(), "{log}");
+        assert_eq!(cluster.server(other).client().send(&["EXISTS old"]), [redis::Value::Int(1)]);
     });
 }
 
