@@ -30,6 +30,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="chooses the faults")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS), help="by default, all")
     parser.add_argument("--maxmemory", type=int, default=128, metavar="MIB", help="of each server")
+    parser.add_argument("--threads", type=int, default=4, help="the event loops of each server")
     arguments = parser.parse_args()
     for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
         signal.signal(number, lambda *_: INTERRUPTED.set())
@@ -46,7 +47,7 @@ def main() -> int:
 
 
 def test(sandbox: Sandbox, arguments: argparse.Namespace) -> None:
-    deployment = Deployment(sandbox, arguments.image, arguments.maxmemory << 20)
+    deployment = Deployment(sandbox, arguments.image, arguments.maxmemory << 20, arguments.threads)
     workload, memory, stalls = Workload(deployment), MemoryWatch(deployment), StallWatch(deployment)
     rng, deadline, fault_count = random.Random(arguments.seed), time.monotonic() + arguments.minutes * 60, 0
     names: list[str] = []

@@ -1,4 +1,4 @@
-"""Three primaries with a replica each, PostgreSQL, a directory for backups, and an edge. All links use TLS."""
+"""Three primaries with a replica each, PostgreSQL, backups, an edge, and a server for search. All links use TLS."""
 
 import json
 import os
@@ -17,13 +17,14 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from servers import Postgres, write_certificate
 
-NODE_COUNT, EVENT_LOOPS = 6, 4
+NODE_COUNT = 6
 IMAGE_USER = 65532
 BOUND_MS, ORIGIN_BOUND_MS = 200, 1000
 REPLY_SECONDS_MAX = 3
 RECOVERY_SECONDS_MAX = 240
 # A rebalancing reads whole SSD tiers, one after the other.
 OPERATION_SECONDS_MAX = 900
+INDEX = "FT.CREATE items PREFIX 1 item: SCHEMA id NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
 SCHEMA = """
 CREATE TABLE stock AS SELECT id::bigint, 0::bigint AS version FROM generate_series(0, 999) id;
 ALTER TABLE stock ADD PRIMARY KEY (id);
@@ -101,8 +102,9 @@ class Server:
 
 
 class Deployment:
-    def __init__(self, sandbox: Sandbox, image: str | None, maxmemory: int) -> None:
+    def __init__(self, sandbox: Sandbox, image: str | None, maxmemory: int, threads: int) -> None:
         self.sandbox, self.image, self.maxmemory, self.password = sandbox, image, maxmemory, secrets.token_hex()
+        self.threads = threads
         self.certificate, key_file, backups = (sandbox.directory / it for it in ["server.crt", "data.key", "backups"])
         write_certificate(sandbox, days_left=30)
         key_file.write_text(secrets.token_hex(32))
@@ -115,7 +117,7 @@ class Deployment:
         self.database = Postgres(sandbox)
         self.database.execute(SCHEMA)
         self.settings: dict[str, object] = {
-            "cores": "all", "threads": EVENT_LOOPS, "spin-us": 0, "port": 0, "memcached-port": 0,
+            "cores": "all", "threads": threads, "port": 0, "memcached-port": 0,
             "maxmemory": maxmemory, "compression": "yes",
             "tls-cert-file": f"{self.certificate}", "tls-key-file": f"{sandbox.directory}/server.key",
             "tls-ca-cert-file": f"{self.certificate}", "tls-auth-clients": "no", "requirepass": self.password,
@@ -133,11 +135,15 @@ class Deployment:
             key = "flag:{{id:text}}"
             max-lag-ms = {BOUND_MS}
             """)
-        self.servers = [*self.nodes, self.edge]
+        # A cluster has no indexes.
+        durable: dict[str, object] = {"appendonly": "yes", "appendfsync": "always", "backup-name": "search"}
+        self.search = Server(self, "search", free_port(), durable, "")
+        self.servers = [*self.nodes, self.edge, self.search]
         for server in self.servers:
             server.start()
         self.wait_until_whole()
         self.nodes[0].call("PINION", "SET-CONSISTENCY", "price:", "BOUNDED", f"{BOUND_MS}ms")
+        self.search.call(*INDEX.split())
 
     def node(self, name: str, port: int, ports: list[int]) -> Server:
         settings = {

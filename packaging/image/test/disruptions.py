@@ -28,6 +28,10 @@ def kill_edge(deployment: Deployment, rng: Random) -> None:
     restart(signal.SIGKILL, True, deployment.edge, rng)
 
 
+def kill_search(deployment: Deployment, rng: Random) -> None:
+    restart(signal.SIGKILL, True, deployment.search, rng)
+
+
 def pause(deployment: Deployment, rng: Random) -> None:
     server = rng.choice(deployment.servers)
     progress(f"    {server.name}")
@@ -90,6 +94,7 @@ FAULTS: dict[str, Callable[[Deployment, Random], None]] = {
     "stop": partial(restart_node, signal.SIGTERM, True),
     "lose-disk": partial(restart_node, signal.SIGKILL, False),
     "kill-edge": kill_edge,
+    "kill-search": kill_search,
     "pause": pause,
     "failover": fail_over,
     "migrate": migrate,

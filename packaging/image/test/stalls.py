@@ -6,7 +6,7 @@ from collections import defaultdict, deque
 from functools import partial
 
 from common import HOST, check, get
-from deployment import EVENT_LOOPS, Deployment, Server
+from deployment import Deployment, Server
 
 PAUSE_SECONDS, WINDOW_SECONDS = 5, 60
 # At this share of a minute, a server reports the problem late-ticks.
@@ -37,12 +37,12 @@ class StallWatch:
         readings.append((now, self.last[period] - before_s))
         while readings[0][0] < now - WINDOW_SECONDS:
             readings.popleft()
-        share = sum(late_s for _, late_s in readings) / WINDOW_SECONDS / EVENT_LOOPS
+        share = sum(late_s for _, late_s in readings) / WINDOW_SECONDS / server.deployment.threads
         self.worst = max(self.worst, (share, server.name))
 
     def summary(self) -> str:
         return f"own work made ticks late for up to {self.worst[0]:.2%} of a minute"
 
     def check(self) -> None:
-        check(self.readings, "no server reports its late ticks")
+        check(self.worst[1], "no server reports its late ticks")
         check(self.worst[0] <= LATE_SHARE_MAX, f"{self.worst[1]}: {self.summary()}")
