@@ -193,7 +193,7 @@ impl Episode<'_> {
         let delay =
             self.faults.iter().filter_map(|it| it.kind.delay().filter(|_| matches!(it.kind, Kind::Network(..))));
         // A primary keeps its role if it restarts with the best data, or if a stall ends just before the failover. It
-        // may only then fail for another reason.
+        // may only then fail for another reason. A failover also waits if one fault has left the replicas behind.
         let earlier_leases = match self.faults.len() {
             1 => 0,
             _ if self.faults.iter().any(|it| it.kind.ends_process()) => FAILOVER_LEASES,
