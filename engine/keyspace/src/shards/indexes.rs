@@ -428,13 +428,22 @@ impl Shards {
         next.retain_mut(|(key, failures)| {
             let key = self.key_of(keyspace, key);
             let is_reading = self.fetch(&key, false);
-            // It counts as used, or else the next arrivals would evict it before anything that can go to the SSD.
+            // One that a client has promoted before the index existed counts as used too.
             let has_failed = (0..USES).any(|_| self.get(&key).is_none()) && !is_reading && self.needs_ssd_read(&key);
             *failures += u8::from(has_failed);
             is_reading || has_failed && *failures < READS_MAX
         });
         build.awaited.append(&mut next);
         build.awaited.len() < count
+    }
+
+    /// Makes a document that has just come from the SSD count as used. Otherwise the next arrivals could evict it, and
+    /// so delete it, before anything that can go to the SSD.
+    pub(super) fn protect_document(&mut self, shard: usize, key: &Key<'_>) {
+        let indexes = &self.observers.indexes;
+        if indexes.may_cover(key.bytes) && self.shards[shard].store.peek(key, 0).is_some_and(|it| indexes.covers(&it)) {
+            (0..USES).for_each(|_| _ = self.shards[shard].get(&mut self.memory, key, self.now_ms));
+        }
     }
 
     /// Looks for more keys of an index that are only on the SSD. Returns false if it waits for a read.

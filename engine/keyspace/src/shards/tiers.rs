@@ -314,6 +314,7 @@ impl Shards {
         let is_here = is_unpromoted || self.store_silently(shard, key, &put);
         if is_here {
             self.observers.tiers[shard].note_promotion(key);
+            self.protect_document(shard, key);
         }
         if is_here && self.is_replica {
             self.demote_later(shard, key);
