@@ -66,7 +66,7 @@ pub fn peek(input: &mut Input, count: usize) -> io::Result<Vec<u8>> {
 /// Whether a file that starts with `head` is text.
 pub fn is_text(head: &[u8]) -> bool {
     match head {
-        [0xff, 0xfe, text @ ..] | [0xfe, 0xff, text @ ..] => text.chunks_exact(2).all(|unit| unit != [0, 0]),
+        [0xff, 0xfe, text @ ..] | [0xfe, 0xff, text @ ..] => !text.as_chunks().0.contains(&[0, 0]),
         _ => missing_mark(head).is_some() || head.iter().all(|byte| *byte >= b'\t'),
     }
 }
@@ -82,7 +82,7 @@ pub fn text(mut input: Input) -> io::Result<Input> {
 /// Detects UTF-16 without a byte order mark, where every other byte is zero, and returns the missing mark.
 fn missing_mark(head: &[u8]) -> Option<&'static [u8]> {
     let is_ascii = |byte: u8| (b'\t'..0x7f).contains(&byte);
-    let mut units = head.chunks_exact(2);
+    let mut units = head.as_chunks::<2>().0.iter();
     match head {
         [_, 0, _, 0, ..] if units.all(|unit| is_ascii(unit[0]) && unit[1] == 0) => Some(&[0xff, 0xfe]),
         [0, _, 0, _, ..] if units.all(|unit| is_ascii(unit[1]) && unit[0] == 0) => Some(&[0xfe, 0xff]),

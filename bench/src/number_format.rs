@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn numbers_are_read_in_every_usual_form() {
-        for separator in [b',', b';', b'\t'] {
+        for separator in *b",;\t" {
             for is_whole in [false, true] {
                 check(
                     separator,

@@ -77,7 +77,7 @@ accounts! {
     Spares "spares" Some(16);
     /// The fixed state of each connection.
     Connections "connections" None;
-    /// Version tombstones, leases, hot keys and other state about keys.
+    /// Version tombstones, key leases, hot keys and other state about keys.
     Metadata "metadata" None;
     /// The index and buffers of the SSD tier, and large values on their way to or from it.
     Ssd "ssd" None;

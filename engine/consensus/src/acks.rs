@@ -1,7 +1,7 @@
 //! When the other members have last acknowledged this leader, which bounds the leases that it grants.
 //!
-//! openraft gives a heartbeat a tenth of the node timeout, and `links` passes later replies on as those of newer
-//! heartbeats. So openraft's own times can be too recent, and these are the exact ones.
+//! `links` passes late replies on as those of newer heartbeats. So openraft's own times can be too recent, and these
+//! are the exact ones.
 //!
 //! Invariant: a member had the recorded vote at some moment after the recorded time.
 

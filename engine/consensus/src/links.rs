@@ -1,7 +1,8 @@
 //! Raft's links to the other members.
 //!
-//! openraft abandons a heartbeat after one interval, a tenth of the node timeout. A link keeps such requests in flight,
-//! and a reply to one of them answers the next equal request. So slow round trips do not depose a leader.
+//! openraft sends a heartbeat only when the previous one has ended. A link therefore abandons a heartbeat after one
+//! interval, a tenth of the node timeout, but keeps it in flight, and its reply answers the next equal request. So a
+//! broken link is soon bypassed, and slow round trips do not depose a leader.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};
@@ -10,15 +11,16 @@ use std::time::{Duration, Instant};
 use cluster::{Deadline, NodeId, View};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tonic::{Request, Status};
 
 use crate::acks::Acks;
@@ -62,12 +64,14 @@ pub struct Link {
 
 type InFlight = FuturesUnordered<BoxFuture<'static, Appended>>;
 
+/// The vote and the previous entry of a request without entries.
+type Heartbeat = (Option<wire::Vote>, Option<wire::LogId>);
+
 /// The end of an append request.
 struct Appended {
     number: u64,
-    /// The vote and the previous entry, if it had no entries.
-    heartbeat: Option<(Option<wire::Vote>, Option<wire::LogId>)>,
-    reply: Result<(AppendEntriesResponse<Types>, Path), Unreachable<Types>>,
+    heartbeat: Option<Heartbeat>,
+    reply: Result<(AppendResult<Types>, Path), Unreachable<Types>>,
 }
 
 impl RaftNetworkFactory<Types> for Links {
@@ -97,6 +101,7 @@ impl Link {
         let paths = self.route.begin(&view, self.links.own, Some(self.member.node));
         let (Links { channels, acks, .. }, member, to) = (self.links.clone(), self.member.clone(), self.to);
         let heartbeat = message.entries.is_empty().then_some((message.vote, message.previous));
+        let (previous, last) = (message.previous, message.entries.last().map_or(message.previous, |entry| entry.id));
         self.request_count += 1;
         let (number, sent) = (self.request_count, Instant::now());
         self.in_flight().push(Box::pin(async move {
@@ -109,13 +114,30 @@ impl Link {
                 }
             });
             let reply = replies.await.map_err(|status| unreachable(&status)).and_then(|(reply, path)| {
-                Ok((read_append_reply(reply.into_inner()).map_err(|error| malformed(&error))?, path))
+                Ok((read_append_reply(reply.into_inner(), previous, last).map_err(|error| malformed(&error))?, path))
             });
-            if reply.as_ref().is_ok_and(|(reply, _)| !matches!(reply, AppendEntriesResponse::HigherVote(_))) {
+            if reply.as_ref().is_ok_and(|(reply, _)| !matches!(reply, Err(AppendError::HigherVote(_)))) {
                 acks.note(to, term, sent);
             }
             Appended { number, heartbeat, reply }
         }));
+    }
+
+    /// Waits for the reply to the last request, or to an earlier heartbeat that equals it.
+    async fn await_reply(&mut self, own: Option<Heartbeat>) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let mut answer = None;
+        // Every reply that has arrived is taken, so that the backlog of a pause does not stay.
+        while let Some(Appended { number, heartbeat, reply }) = match answer {
+            None => self.in_flight().next().await,
+            Some(_) => self.in_flight().next().now_or_never().flatten(),
+        } {
+            if number == self.request_count || own.is_some() && heartbeat == own && reply.is_ok() {
+                answer = Some(reply);
+            }
+        }
+        let (reply, path) = answer.expect("this request was in flight")?;
+        self.route.confirm(path);
+        Ok(reply)
     }
 
     fn client(&self) -> Result<RaftClient<NodeChannel>, Unreachable<Types>> {
@@ -140,23 +162,32 @@ fn timed<T>(message: T, timeout: Duration) -> Request<T> {
 
 fn vote_request(to: u64, request: &VoteRequest<Types>) -> wire::VoteRequest {
     let last = request.last_log_id.as_ref().map(codec::log_id);
-    wire::VoteRequest { to, vote: Some(codec::vote(&request.vote)), last, is_transfer: request.leadership_transfer }
+    let is_transfer = request.leadership_transfer_from.is_some();
+    wire::VoteRequest { to, vote: Some(codec::vote(&request.vote)), last, is_transfer }
 }
 
 fn read_vote_reply(reply: wire::VoteReply) -> Result<VoteResponse<Types>, Malformed> {
     Ok(VoteResponse::new(codec::read_vote(reply.vote)?, reply.last.map(codec::read_log_id), reply.granted))
 }
 
-fn read_append_reply(reply: wire::AppendReply) -> Result<AppendEntriesResponse<Types>, Malformed> {
+/// Reads the reply to a request with the entries after `previous`, up to `last`.
+fn read_append_reply(
+    reply: wire::AppendReply,
+    previous: Option<wire::LogId>,
+    last: Option<wire::LogId>,
+) -> Result<AppendResult<Types>, Malformed> {
     use wire::append_reply::Result as Outcome;
     // The generated accessor would read an unknown result as a success.
     let outcome =
         Outcome::try_from(reply.result).map_err(|_| Malformed("this version does not know the result of an append"))?;
     Ok(match outcome {
-        Outcome::Success => AppendEntriesResponse::Success,
-        Outcome::Partial => AppendEntriesResponse::PartialSuccess(reply.last.map(codec::read_log_id)),
-        Outcome::Conflict => AppendEntriesResponse::Conflict,
-        Outcome::HigherVote => AppendEntriesResponse::HigherVote(codec::read_vote(reply.vote)?),
+        Outcome::Success => Ok(last.map(codec::read_log_id)),
+        Outcome::Partial => Ok(reply.last.map(codec::read_log_id)),
+        Outcome::Conflict => {
+            let previous = previous.ok_or(Malformed("the start of a log cannot conflict"))?;
+            Err(AppendError::Conflict { log_id: codec::read_log_id(previous), hint: None })
+        }
+        Outcome::HigherVote => Err(AppendError::HigherVote(codec::read_vote(reply.vote)?)),
     })
 }
 
@@ -166,8 +197,8 @@ impl RaftNetworkV2<Types> for Link {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let message = wire::AppendRequest {
             to: self.to,
             vote: Some(codec::vote(&request.vote)),
@@ -180,19 +211,12 @@ impl RaftNetworkV2<Types> for Link {
             self.in_flight().clear();
         }
         self.send_append(message, request.vote.leader_id.term);
-        let mut answer = None;
-        // Every reply that has arrived is taken, so that the backlog of a pause does not stay.
-        while let Some(Appended { number, heartbeat, reply }) = match answer {
-            None => self.in_flight().next().await,
-            Some(_) => self.in_flight().next().now_or_never().flatten(),
-        } {
-            if number == self.request_count || own.is_some() && heartbeat == own && reply.is_ok() {
-                answer = Some(reply);
-            }
+        if own.is_none() {
+            return self.await_reply(own).await;
         }
-        let (reply, path) = answer.expect("this request was in flight")?;
-        self.route.confirm(path);
-        Ok(reply)
+        // Unlike `Unreachable`, this error causes no backoff.
+        let late = |_| NetworkError::from_string("the heartbeat has not been answered yet");
+        timeout(option.hard_ttl(), self.await_reply(own)).await.map_err(late)?
     }
 
     async fn vote(
@@ -251,7 +275,8 @@ mod tests {
 
     #[test]
     fn an_unknown_result_is_not_a_success() {
-        assert!(read_append_reply(wire::AppendReply::default()).is_ok());
-        assert!(read_append_reply(wire::AppendReply { result: 9, ..wire::AppendReply::default() }).is_err());
+        let read = |result| read_append_reply(wire::AppendReply { result, ..wire::AppendReply::default() }, None, None);
+        assert!(matches!(read(0), Ok(Ok(None))));
+        assert!(read(9).is_err());
     }
 }

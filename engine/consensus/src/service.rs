@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use cluster::Change;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::storage::SnapshotMeta;
 use openraft::type_config::alias::SnapshotOf;
+use openraft::vote::RaftLeaderId;
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
 use crate::codec::{self, Malformed};
 use crate::credentials::REFUSAL;
 use crate::member::Member;
-use crate::raft::Types;
+use crate::raft::{Types, Vote};
 use crate::wire::{self, append_reply};
 
 /// How long a heartbeat waits for Raft, which responds only after all earlier entries are on disk.
@@ -26,9 +28,13 @@ fn failed(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
 
-fn read_vote_request(request: wire::VoteRequest) -> Result<VoteRequest<Types>, Malformed> {
-    let last_log_id = request.last.map(codec::read_log_id);
-    Ok(VoteRequest { vote: codec::read_vote(request.vote)?, last_log_id, leadership_transfer: request.is_transfer })
+/// `own` is this node's vote.
+fn read_vote_request(request: wire::VoteRequest, own: Vote) -> Result<VoteRequest<Types>, Malformed> {
+    let (vote, last_log_id) = (codec::read_vote(request.vote)?, request.last.map(codec::read_log_id));
+    // A term has one leader, and its successor campaigns in the next. A delayed transfer from an earlier leader must not
+    // depose the current one.
+    let is_from_own_leader = request.is_transfer && vote.leader_id().term() == own.leader_id().term() + 1;
+    Ok(VoteRequest { vote, last_log_id, leadership_transfer_from: is_from_own_leader.then_some(own) })
 }
 
 fn vote_reply(response: &VoteResponse<Types>) -> Response<wire::VoteReply> {
@@ -55,22 +61,17 @@ impl wire::raft_server::Raft for Service {
             sleep(HEARTBEAT_DELAY).await;
             heartbeat.is_some_and(|(vote, previous)| self.0.store().has_accepted(&vote, previous.as_ref()))
         };
-        let response = tokio::select! {
+        let refusal = tokio::select! {
             biased;
-            response = raft.append_entries(request) => response.map_err(failed)?,
-            true = is_accepted => AppendEntriesResponse::Success,
+            response = raft.append_entries(request) => response.map_err(failed)?.err(),
+            true = is_accepted => None,
         };
-        if response == AppendEntriesResponse::Success {
-            self.0.note_leader_heard();
-        }
-        let (result, last, vote) = match response {
-            AppendEntriesResponse::Success => (append_reply::Result::Success, None, None),
-            AppendEntriesResponse::PartialSuccess(last) => (append_reply::Result::Partial, last, None),
-            AppendEntriesResponse::Conflict => (append_reply::Result::Conflict, None, None),
-            AppendEntriesResponse::HigherVote(vote) => (append_reply::Result::HigherVote, None, Some(vote)),
+        let (result, vote) = match refusal {
+            None => (append_reply::Result::Success, None),
+            Some(AppendError::Conflict { .. }) => (append_reply::Result::Conflict, None),
+            Some(AppendError::HigherVote(vote)) => (append_reply::Result::HigherVote, Some(codec::vote(&vote))),
         };
-        let (last, vote) = (last.as_ref().map(codec::log_id), vote.as_ref().map(codec::vote));
-        Ok(Response::new(wire::AppendReply { result: result.into(), last, vote }))
+        Ok(Response::new(wire::AppendReply { result: result.into(), last: None, vote }))
     }
 
     async fn relay_append(&self, request: Request<wire::AppendRequest>) -> Result<Response<wire::AppendReply>, Status> {
@@ -84,14 +85,16 @@ impl wire::raft_server::Raft for Service {
         if !request.get_ref().is_transfer {
             self.0.check_may_vote()?;
         }
-        let response = raft.vote(read_vote_request(request.into_inner())?).await.map_err(failed)?;
+        let own = raft.metrics().borrow_watched().vote;
+        let response = raft.vote(read_vote_request(request.into_inner(), own)?).await.map_err(failed)?;
         Ok(vote_reply(&response))
     }
 
     async fn pre_vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
         let raft = self.0.raft_for(request.get_ref().to)?;
         self.0.check_may_vote()?;
-        let response = raft.pre_vote(read_vote_request(request.into_inner())?).await.map_err(failed)?;
+        let own = raft.metrics().borrow_watched().vote;
+        let response = raft.pre_vote(read_vote_request(request.into_inner(), own)?).await.map_err(failed)?;
         Ok(vote_reply(&response))
     }
 

@@ -83,7 +83,7 @@ impl<P> Sleeper<P> {
             CLAIMED | MARKED => Some(WANTED),
             _ => None,
         };
-        let (Ok(before) | Err(before)) = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
+        let (Ok(before) | Err(before)) = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, next);
         if matches!(before, AWAKE | CLAIMABLE) { self.exchange(None) } else { None }
     }
 
@@ -115,7 +115,7 @@ impl<P> Sleeper<P> {
             MARKED => Some(CLAIMED),
             _ => Some(AWAKE),
         };
-        let is_marked = self.state.fetch_update(Ordering::AcqRel, Ordering::Relaxed, next) == Ok(MARKED);
+        let is_marked = self.state.try_update(Ordering::AcqRel, Ordering::Relaxed, next) == Ok(MARKED);
         if is_marked {
             fence(Ordering::SeqCst);
         }
@@ -137,7 +137,7 @@ impl<P> Sleeper<P> {
             CLAIMED => Some(MARKED),
             _ => None,
         };
-        matches!(self.state.fetch_update(Ordering::AcqRel, Ordering::Relaxed, next), Ok(SLEEPING | CLAIMABLE))
+        matches!(self.state.try_update(Ordering::AcqRel, Ordering::Relaxed, next), Ok(SLEEPING | CLAIMABLE))
     }
 
     #[inline]

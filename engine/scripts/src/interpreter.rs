@@ -180,7 +180,7 @@ pub fn hex_of_sha1(text: &[u8]) -> [u8; 40] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
     let mut hex = [0; 40];
-    for (pair, byte) in hex.chunks_exact_mut(2).zip(digest.as_ref()) {
+    for (pair, byte) in hex.as_chunks_mut::<2>().0.iter_mut().zip(digest.as_ref()) {
         pair.copy_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
     }
     hex

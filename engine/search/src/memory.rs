@@ -42,7 +42,7 @@ impl Charge {
     }
 
     pub fn release(&self, bytes: usize) {
-        let before = self.bytes.fetch_update(Relaxed, Relaxed, |held| Some(held.saturating_sub(bytes)));
+        let before = self.bytes.try_update(Relaxed, Relaxed, |held| Some(held.saturating_sub(bytes)));
         self.shared_bytes.fetch_sub(before.unwrap_or(0).min(bytes), Relaxed);
     }
 

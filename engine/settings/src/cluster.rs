@@ -312,7 +312,7 @@ mod tests {
     fn tls_needs_all_of_its_files() {
         let check = |given: [&str; 3], expected: Result<(), &str>| {
             let [tls_cert_file, tls_key_file, tls_ca_cert_file] =
-                given.map(|path| Some(path.into()).filter(|_| !path.is_empty()));
+                given.map(|path| (!path.is_empty()).then_some(path.into()));
             let files = Settings { tls_cert_file, tls_key_file, tls_ca_cert_file, ..Settings::default() };
             assert!(files.check_tls().is_ok());
             let checked = Settings { tls_cluster: Requirement::Yes, ..files }.check_tls();

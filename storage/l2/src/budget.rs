@@ -70,7 +70,7 @@ impl Budget {
         let walked = &self.0.walked[usize::from(is_for_snapshot)];
         let is_stalled = now_ms.abs_diff(walked.advanced_ms.load(Relaxed)) >= STALLED_MS;
         let add = |held: usize| (held == 0 || held + bytes <= bytes_max || is_stalled).then_some(held + bytes);
-        walked.bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
+        walked.bytes.try_update(Relaxed, Relaxed, add).ok()?;
         walked.advanced_ms.store(now_ms, Relaxed);
         Some(Reservation { budget: self.clone(), is_for_snapshot, bytes })
     }
@@ -95,7 +95,7 @@ impl Budget {
         // The clocks of the cores differ a little, so time may step back.
         let passed_ms = (now_ms.wrapping_sub(self.0.paid_ms.swap(now_ms, Relaxed)) as i64).max(-MS_PER_SECOND);
         let (paid_bytes, mut fits) = (rate.saturating_mul(passed_ms) / MS_PER_SECOND, false);
-        let _ = self.0.debt_bytes.fetch_update(Relaxed, Relaxed, |debt_bytes| {
+        let _ = self.0.debt_bytes.try_update(Relaxed, Relaxed, |debt_bytes| {
             let debt_bytes = debt_bytes.saturating_sub(paid_bytes).max(0);
             fits = debt_bytes == 0 || debt_bytes.saturating_add(bytes) <= rate;
             Some(debt_bytes + if fits { bytes } else { 0 })

@@ -130,7 +130,7 @@ impl Superblock {
     /// # Errors
     /// The file has no usable superblock.
     pub fn read(bytes: &[u8]) -> Result<Superblock, SuperblockError> {
-        let copies: Vec<_> = bytes.chunks_exact(BLOCK_BYTES).take(2).map(decode).collect();
+        let copies: Vec<_> = bytes.as_chunks::<BLOCK_BYTES>().0.iter().take(2).map(|block| decode(block)).collect();
         let reasons = copies.iter().filter_map(|copy| copy.as_ref().err());
         // If either copy has an unknown version, a newer release wrote last, and the readable copy is outdated.
         if let Some(version) = reasons.clone().find(|why| matches!(why, SuperblockError::Version(_))) {

@@ -75,7 +75,7 @@ pub(crate) fn slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         if args.len() % 2 == 1 {
             return Err(CommandError::arity(call.command));
         }
-        for range in args.chunks_exact(2) {
+        for range in args.as_chunks::<2>().0 {
             let (first, last) = (slot(&range[0])?, slot(&range[1])?);
             if first > last {
                 let why = format!("ERR start slot number {first} is greater than end slot number {last}");

@@ -53,7 +53,7 @@ pub(crate) fn kill(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
 /// Replicas have no session, so they match only by their type and their user.
 fn kill_replicas(cache: &Cache, call: &Call<'_>) -> usize {
     let mut user = None;
-    for pair in call.args_from(2).chunks_exact(2) {
+    for pair in call.args_from(2).as_chunks::<2>().0 {
         match (&pair[0].bytes().to_ascii_lowercase()[..], &pair[1].bytes().to_ascii_lowercase()[..]) {
             (b"type", b"replica" | b"slave") | (b"skipme", _) => {}
             (b"user", _) => user = Some(pair[1].bytes()),

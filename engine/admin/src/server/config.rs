@@ -81,7 +81,7 @@ pub(crate) fn set(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> 
         return Err(CommandError::SYNTAX);
     }
     let mut pairs: Vec<(&str, &str)> = Vec::with_capacity(args.len() / 2);
-    for pair in args.chunks_exact(2) {
+    for pair in args.as_chunks::<2>().0 {
         let name = known_name(cache, pair[0].bytes())?;
         if pairs.iter().any(|(other, _)| *other == name) {
             return Err(CommandError::new(set_failed(name, "duplicate parameter")));

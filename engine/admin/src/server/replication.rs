@@ -33,7 +33,7 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         return Err(CommandError::SYNTAX);
     }
     let (mut answer, mut history) = ("OK", String::new());
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let (name, value) = (pair[0].bytes().to_ascii_lowercase(), pair[1].bytes());
         match &name[..] {
             b"listening-port" => {

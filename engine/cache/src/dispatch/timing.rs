@@ -168,7 +168,7 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
         cache.statistics.ran(command, calls, elapsed_ns / total, left_ns, cache.dataset.settings.latency_tracking);
         all_fast &= command.spec().flags & flag::FAST != 0;
     }
-    let (only, slow_ns) = (Some(timing.seen[0]).filter(|_| timing.seen_count == 1 && others == 0), timing.slow_ns);
+    let (only, slow_ns) = ((timing.seen_count == 1 && others == 0).then_some(timing.seen[0]), timing.slow_ns);
     timing.seen_count = 0;
     only.into_iter().for_each(|command| note_run(cache, command, None, elapsed_ns));
     if elapsed_ns >= slow_ns {

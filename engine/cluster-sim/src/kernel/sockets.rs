@@ -146,7 +146,7 @@ unsafe extern "C" fn shutdown(socket: c_int, how: c_int) -> c_int {
 
 // SAFETY: see the module.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn read(descriptor: c_int, out: *mut u8, len: usize) -> isize {
+unsafe extern "C" fn read(descriptor: c_int, out: *mut c_void, len: usize) -> isize {
     let Some(object) = object(descriptor) else { return forward!(libc::SYS_read, descriptor, out, len) };
     match object.kind() {
         Kind::Counter(0) => status(Err(Errno::AGAIN)),
@@ -157,7 +157,7 @@ unsafe extern "C" fn read(descriptor: c_int, out: *mut u8, len: usize) -> isize 
             status(Ok(size_of::<u64>()))
         }
         // SAFETY: it has the same contract.
-        _ => unsafe { recv(descriptor, out, len, 0) },
+        _ => unsafe { recv(descriptor, out.cast(), len, 0) },
     }
 }
 
@@ -173,11 +173,11 @@ unsafe extern "C" fn recv(socket: c_int, out: *mut u8, len: usize, flags: c_int)
 
 // SAFETY: see the module.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn write(descriptor: c_int, bytes: *const u8, len: usize) -> isize {
+unsafe extern "C" fn write(descriptor: c_int, bytes: *const c_void, len: usize) -> isize {
     let Some(object) = object(descriptor) else { return forward!(libc::SYS_write, descriptor, bytes, len) };
     let Kind::Counter(count) = object.kind() else {
         // SAFETY: it has the same contract.
-        return unsafe { send(descriptor, bytes, len, 0) };
+        return unsafe { send(descriptor, bytes.cast(), len, 0) };
     };
     // SAFETY: the caller provides the value to add.
     object.set_count(count + unsafe { bytes.cast::<u64>().read_unaligned() });

@@ -10,7 +10,6 @@ use std::cmp::Ordering;
 use std::time::{Duration, Instant};
 
 use cluster::Deadline;
-use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::time::sleep;
@@ -49,7 +48,7 @@ impl Member {
             election_timeout_min: stretched_ms(self.election_timeout()),
             election_timeout_max: stretched_ms(self.election_lease()),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-            backoff: "25ms 50ms ...200ms".to_owned(),
+            backoff: Some("25ms 50ms ...200ms".to_owned()),
             enable_pre_vote: Some(true),
             // A leader whose followers respond too late cannot grant leases, so it stops sending heartbeats to trigger
             // an election.
@@ -97,19 +96,9 @@ impl Member {
             let is_following = metrics.current_leader.is_some_and(|leader| leader != current.id);
             let members = metrics.membership_config.membership();
             let acked_at = current.acks.of_majority(members, current.id, metrics.current_term, Instant::now());
-            // openraft ticks five times per heartbeat. A follower needs that only to start an election, and a leader
-            // with a prompt majority sends its heartbeats from here.
-            let is_recent = |at: Instant| at.elapsed() < self.election_lease() / 2;
-            let is_led = is_following && is_recent(*lock(&self.0.heard_at));
-            let has_sent_heartbeat = metrics.state.is_leader()
-                && acked_at.is_some_and(is_recent)
-                && current.raft.trigger().heartbeat().now_or_never().is_some();
-            current.raft.runtime_config().tick(!is_led && !has_sent_heartbeat);
             let next = if elections >= 3 || elections >= 2 && self.stretch_for_disk() > stretch {
                 self.stretch_for_disk().max(stretch * 2).min(self.stretch_max())
             } else if stretch > 1 && is_following && measured_at.elapsed() >= self.within(MEASURE_EVERY) {
-                // The leader may fail during the sync.
-                current.raft.runtime_config().tick(true);
                 self.store().sync().await.map_err(|error| self.disk_failure(&error))?;
                 measured_at = Instant::now();
                 Some(self.stretch_for_disk()).filter(|needed| needed * 2 <= stretch).unwrap_or(stretch)
@@ -127,10 +116,6 @@ impl Member {
                 (calm.1, measured_at) = (metrics.current_term, Instant::now());
             }
         }
-    }
-
-    pub(crate) fn note_leader_heard(&self) {
-        *lock(&self.0.heard_at) = Instant::now();
     }
 
     pub(super) fn note_granted(&self, timeout: Duration) {

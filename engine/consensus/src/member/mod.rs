@@ -249,8 +249,6 @@ struct Inner {
     leased_until: Mutex<Duration>,
     /// The factor by which election timeouts are lengthened for slow disks.
     stretch: Mutex<u32>,
-    /// When this node last accepted a request of the leader.
-    heard_at: Mutex<Instant>,
     /// The timing of the Raft instance.
     timing: Mutex<Timing>,
     /// The length of the leases that the leader grants, and since when.
@@ -312,7 +310,6 @@ impl Member {
             route: Mutex::default(),
             leased_until: Mutex::default(),
             stretch: Mutex::new(1),
-            heard_at: Mutex::new(Instant::now()),
             standing: Mutex::default(),
             healths: Mutex::default(),
             users: Mutex::default(),

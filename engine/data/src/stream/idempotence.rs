@@ -34,7 +34,8 @@ impl<'a> Sender<'a> {
 
     /// The given ID, or a hash of the fields in any order.
     pub fn message(self, fields: &[Arg<'_>]) -> Cow<'a, [u8]> {
-        let hashes = fields.chunks_exact(2).map(|pair| xxh3_128_with_seed(pair[1].bytes(), xxh3_64(pair[0].bytes())));
+        let hashes =
+            fields.as_chunks::<2>().0.iter().map(|pair| xxh3_128_with_seed(pair[1].bytes(), xxh3_64(pair[0].bytes())));
         self.1.map_or_else(|| hashes.fold(0, u128::wrapping_add).to_le_bytes().to_vec().into(), Cow::Borrowed)
     }
 }

@@ -108,7 +108,7 @@ pub(crate) fn mset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
     }
     call.check_keys(2)?;
     dataset.as_one_operation(|dataset| {
-        dataset.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
+        dataset.admit_strings(call.args_from(1).as_chunks::<2>().0.iter().map(|pair| (pair[0].bytes(), pair[1])))?;
         for_each_key(dataset, call, 2, |dataset, key, index| {
             let put = Put { value: value_of(call.request.args()[index + 1]), fields: Fields::STRING };
             dataset.commit(Change::Put { key: *key, put }).map(|_| ())

@@ -86,7 +86,7 @@ fn set_all(
     expiry: Expiry,
 ) -> Result<bool, CommandError> {
     let now_ms = dataset.now.unix_ms;
-    let pairs = || pairs.chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1]));
+    let pairs = || pairs.as_chunks::<2>().0.iter().map(|pair| (pair[0].bytes(), pair[1]));
     if pairs().any(|(key, _)| key.len() > KEY_BYTES_MAX) {
         return Err(KEY_TOO_LONG);
     }

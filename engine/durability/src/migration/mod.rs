@@ -132,7 +132,8 @@ impl<'a> SlotCopier<'a> {
     /// Loads this node's function libraries on the target, except those whose names it already has.
     pub fn copy_functions(&mut self) -> Result<(), Error> {
         for library in self.local.call(["FUNCTION", "LIST", "WITHCODE"])?.items() {
-            let field = library.items().chunks_exact(2).find(|pair| pair[0].as_bytes() == Some(b"library_code"));
+            let field =
+                library.items().as_chunks::<2>().0.iter().find(|pair| pair[0].as_bytes() == Some(b"library_code"));
             let code = field.and_then(|pair| pair[1].as_bytes()).unwrap_or_default();
             match self.target.call([&b"FUNCTION"[..], b"LOAD", code]) {
                 Err(Error::Server(text)) if text.contains("already exists") => {}

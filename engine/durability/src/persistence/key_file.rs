@@ -78,7 +78,7 @@ pub fn read(setting: &str, path: &Path, warnings: &mut Vec<String>) -> Result<Ve
 
 fn parse(line: &str) -> Option<DataKey> {
     let digits: Vec<u8> = line.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let bytes: Vec<u8> = digits.as_chunks::<2>().0.iter().map(|pair| pair[0] << 4 | pair[1]).collect();
     (digits.len() == 2 * KEY_BYTES).then(|| bytes.try_into().ok().map(DataKey))?
 }
 

@@ -151,7 +151,7 @@ impl Journal {
     /// Creates an empty journal. `random` generates its marker.
     pub fn new(mut random: impl FnMut() -> u64) -> Journal {
         let mut marker = [0; 16];
-        marker.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&random().to_le_bytes()));
+        marker.as_chunks_mut::<8>().0.iter_mut().for_each(|part| part.copy_from_slice(&random().to_le_bytes()));
         Journal { marker, ..Journal::default() }
     }
 

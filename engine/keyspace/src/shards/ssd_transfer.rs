@@ -275,7 +275,7 @@ fn store_command(
     record: Record<'_>,
     value: Stored<'_>,
 ) -> Option<Vec<u8>> {
-    let value = Some(value.bytes()).filter(|_| record.kind().is_stub());
+    let value = record.kind().is_stub().then_some(value.bytes());
     let (item, mut buffer) = (l2::Item { record, value }, Vec::new());
     let l2::Item { record, value } = super::compress::plain(decompressor, item, &mut buffer)?;
     ssd_commands::store_command(&Item { record, value: Stored::Inline(value.unwrap_or(record.value())), frequency: 0 })

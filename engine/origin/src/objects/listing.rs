@@ -42,7 +42,7 @@ pub(super) async fn keep_filter(bucket: Arc<Bucket>, filter: SharedFilter) {
             filter.lock().checked_term == Some(term) && bucket.sink.term(None).is_none_or(|now| now == term)
         });
         let listed = listed.await;
-        filter.lock().end_listing(Some(term).filter(|_| listed == Ok(true)));
+        filter.lock().end_listing((listed == Ok(true)).then_some(term));
         if let Err(error) = listed {
             tracing::warn!(origin = name, error, "cannot list the objects for the filter; retrying");
             sleep(retry_pause).await;

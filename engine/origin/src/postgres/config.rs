@@ -165,7 +165,7 @@ impl Config {
         let (name, value) = (normalized(&parameter.name), parameter.value.clone());
         let invalid = |fix: &str| format!("the dsn has an invalid {}; write {fix}", parameter.name);
         let number = || parameter.value.parse::<u32>().map(u64::from).map_err(|_| invalid("a whole number"));
-        let seconds = || number().map(|count| Some(Duration::from_secs(count)).filter(|_| count > 0));
+        let seconds = || number().map(|count| (count > 0).then_some(Duration::from_secs(count)));
         match (&name[..], &normalized(&value)[..]) {
             ("host" | "server", _) => lists.hosts = value,
             ("hostaddr", _) => lists.addresses = value,

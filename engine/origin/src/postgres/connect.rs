@@ -141,7 +141,7 @@ async fn start(
         socket = Box::new(stream);
     }
     let mut parameters = vec![("user", &config.user[..]), ("database", &config.database[..])];
-    parameters.extend(Some(("options", &config.options[..])).filter(|_| !config.options.is_empty()));
+    parameters.extend((!config.options.is_empty()).then_some(("options", &config.options[..])));
     match purpose {
         Purpose::Queries => {
             let name = config.application_name.as_deref().unwrap_or("pinion");

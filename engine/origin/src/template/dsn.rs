@@ -67,7 +67,7 @@ impl Servers {
         Ok(Servers {
             queries: if needs_primary { given.for_primary() } else { given.clone() },
             direct: direct.as_ref().unwrap_or(&given).for_primary(),
-            standby: standby.or(Some(given).filter(|_| wants_standby && template.published().is_some())),
+            standby: standby.or((wants_standby && template.published().is_some()).then_some(given)),
         })
     }
 }

@@ -135,7 +135,7 @@ impl Harness {
         let first = templates.first().map(|template| template.name.clone());
         let attach = |template: &Template, _, client| {
             let is_first = first.as_ref() == Some(&template.name);
-            self.client = Some(client).filter(|_| is_first).or(self.client.take());
+            self.client = is_first.then_some(client).or(self.client.take());
             Box::new(RecordingSink { seen: self.seen.clone(), is_first }) as Box<dyn Sink>
         };
         self.running.as_mut().unwrap().0.configure(templates, attach).unwrap();

@@ -49,8 +49,8 @@ const PAGE_BYTES: usize = 4096;
 // SAFETY: jemalloc declares this symbol as a weak `const char *` for programs to define. A reference to an array has
 // that layout, and the string is NUL-terminated.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static SETTINGS: &[u8; 93] =
-    b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious:false,tcache_nslots_small_max:32,narenas:4\0";
+static SETTINGS: &[u8; 107] =
+    b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious:false,narenas:4,tcache_ncached_max:1-448:32|512-14336:20\0";
 
 thread_local! {
     // `SPARES` has no destructor and no lazy initialization, so the allocator can use it at any time.

@@ -270,7 +270,7 @@ impl<'a> Parser<'a> {
         let mut word = self.word()?;
         if word.iter().all(u8::is_ascii_digit) && matches!(self.rest, [b'.', b'0'..=b'9', ..]) && !is_lowered {
             self.take(".");
-            word.extend([b'.'].into_iter().chain(self.word()?));
+            word.extend(std::iter::once(b'.').chain(self.word()?));
         }
         let word = normal(word);
         Ok(match (is_suffix, self.take_adjacent("*")) {
@@ -413,7 +413,7 @@ impl<'a> Parser<'a> {
         };
         // Several words are one tag.
         while self.rest.trim_ascii_start().first().is_some_and(|byte| !text::is_separator(*byte)) {
-            tag.extend([b' '].into_iter().chain(self.word()?));
+            tag.extend(std::iter::once(b' ').chain(self.word()?));
         }
         Ok(if self.take_adjacent("*") { Err(Pattern::Prefix(tag)) } else { Ok(tag) })
     }

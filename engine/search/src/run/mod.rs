@@ -166,8 +166,7 @@ impl Run {
         let mut state = Ok(None);
         while state == Ok(None) || self.is_at_once && state == Ok(Some(JobState::More)) {
             state = self.advance(cache, client, reply);
-            let has_exceeded = state.as_ref().is_err_and(|error| error.as_str() == EXCEEDED.as_str());
-            if has_exceeded && !matches!(self.phase, Phase::Freeing) {
+            if state == Err(EXCEEDED) && !matches!(self.phase, Phase::Freeing) {
                 self.abandon_rows();
                 state = Ok(None);
             }

@@ -28,7 +28,7 @@ pub async fn run(joiner: SeedJoiner) {
     let (environment, lease) = (joiner.dialer.live.environment(), joiner.dialer.live.settings().lease());
     let (mut leased_until_us, mut waited, mut is_visiting) = (0, Duration::ZERO, false);
     let (mut seeds, mut connections) = (BTreeSet::new(), HashMap::new());
-    for round in 0.. {
+    for round in 0..=u64::MAX {
         if round % RESOLVE_ROUNDS[usize::from(!is_visiting)] == 0 {
             let settings = joiner.dialer.settings();
             seeds = environment.run_job(move || resolve_seeds(&settings).0).await;

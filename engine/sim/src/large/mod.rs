@@ -70,5 +70,5 @@ pub fn runs_at_once(request: &Request, core_count: usize) -> bool {
 
 /// The entries of a map in RESP2.
 fn entries(map: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    map.items().chunks_exact(2).filter_map(|pair| Some((pair[0].as_str()?, &pair[1])))
+    map.items().as_chunks().0.iter().filter_map(|[name, value]| Some((name.as_str()?, value)))
 }

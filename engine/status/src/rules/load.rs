@@ -131,7 +131,7 @@ pub(super) fn ssd_dropping(status: &Status) -> Option<Problem> {
     // One large value counts for more than its share of the items.
     let (dropped, cause, remedy) = match dropped as f64 > ssd.admitted as f64 * DROPPED_SHARE_MAX {
         true => (dropped, cause, remedy),
-        false => Some(causes[0]).filter(|_| ssd.oversized > 0)?,
+        false => (ssd.oversized > 0).then_some(causes[0])?,
     };
     let summary = format!("The SSD tier has dropped {} in the last minute, because {cause}", plural(dropped, "item"));
     found(if dropped == ssd.throttled { Notice } else { Warning }, summary, remedy)

@@ -208,8 +208,6 @@ const CRATES: &[Crate] = &[
         dependencies: Some(&["client", "object_store", "rustix", "thiserror", "tokio"]),
         std_banned: &[],
     },
-    Crate { directory: "engine/consensus/no-histograms", dependencies: Some(&[]), std_banned: &[] },
-    Crate { directory: "engine/consensus/no-time-zones", dependencies: Some(&[]), std_banned: &[] },
     Crate {
         directory: "engine/consensus",
         // Raft, its storage and its protocol, none of which the data path uses.

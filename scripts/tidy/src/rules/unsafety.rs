@@ -70,8 +70,6 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/mesh", Bound::Forbid),
     ("engine/cluster", Bound::Forbid),
     ("engine/consensus", Bound::Forbid),
-    ("engine/consensus/no-histograms", Bound::Forbid),
-    ("engine/consensus/no-time-zones", Bound::Forbid),
     ("engine/origin", Bound::Forbid),
     ("engine/status", Bound::Forbid),
     ("engine/advisor", Bound::Forbid),

@@ -29,7 +29,7 @@ fuzz_target!(|input: &[u8]| {
     let segment_bytes = 64usize << (size % 12);
     let mut arena = Some(Arena::new(segment_bytes).expect("address space is there"));
     let mut pairs: Vec<Pair> = Vec::new();
-    for step in steps.chunks_exact(2) {
+    for step in steps.as_chunks::<2>().0 {
         let chosen = usize::from(step[1]) % pairs.len().max(1);
         match (step[0] % 8, pairs.get_mut(chosen)) {
             (0 | 1, _) => {

@@ -83,7 +83,7 @@ impl ReadBudget {
             let held_bytes = reading_bytes + sending_bytes;
             (is_forced || held_bytes == 0 || held_bytes + bytes <= bytes_max).then_some(reading_bytes + bytes)
         };
-        let Ok(reading_bytes) = totals.reading_bytes.fetch_update(Relaxed, Relaxed, add) else {
+        let Ok(reading_bytes) = totals.reading_bytes.try_update(Relaxed, Relaxed, add) else {
             totals.refused_ms.store(self.now_ms, Relaxed);
             totals.refused_core.store(self.core, Relaxed);
             self.has_had_turn = false;

@@ -140,7 +140,7 @@ impl Tier {
         let regions = 0..self.geometry.region_count;
         let mut spans: Vec<Span> = regions.filter_map(|region| self.span_of(region)).collect();
         spans.sort_unstable_by_key(|span| span.generation);
-        let awaited = Some(self.queue.last_number).filter(|_| !self.queue.is_empty());
+        let awaited = (!self.queue.is_empty()).then_some(self.queue.last_number);
         Walk { awaited, ..Walk::new(Yields::CurrentItems, spans.into()) }
     }
 

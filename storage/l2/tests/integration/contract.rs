@@ -315,7 +315,11 @@ fn reclaim_moves_hit_items_from_any_offset() {
 #[test]
 fn reclaim_reads_a_region_once_whatever_it_held_before() {
     let mut rig = Rig::new(TierOptions { geometry: Geometry { region_bytes: 1 << 20, region_count: 4 }, ..small() });
-    rig.disk.chunks_exact_mut(4).for_each(|word| word.copy_from_slice(&(l2::FRAME_BYTES_MAX as u32).to_le_bytes()));
+    rig.disk
+        .as_chunks_mut::<4>()
+        .0
+        .iter_mut()
+        .for_each(|word| word.copy_from_slice(&(l2::FRAME_BYTES_MAX as u32).to_le_bytes()));
     for number in 0..3 {
         rig.offer(&name(number), OLD, None, 1).unwrap();
         rig.write_all();

@@ -125,7 +125,8 @@ fn parse(reply: &Value, addresses: &HashMap<String, SocketAddr>) -> io::Result<O
 fn parse_entry(entry: &Value, addresses: &HashMap<String, SocketAddr>) -> Option<Failover> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let number = |value: &Value| u64::try_from(value.as_integer()?).ok();
-    let field = |name: &str| entry.items().chunks_exact(2).find(|pair| pair[0].as_str() == Some(name))?.last();
+    let field =
+        |name: &str| entry.items().as_chunks::<2>().0.iter().find(|pair| pair[0].as_str() == Some(name))?.last();
     Some(Failover {
         epoch: number(field("epoch")?)?,
         time_ms: number(field("time-ms")?)?,

@@ -71,8 +71,8 @@ pub fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec
             "stream" => read_stream(node, name, &mut value)?,
             JSON => {
                 let reply = node.call(&["JSON.RESP", name])?;
-                let members = reply.items().get(1..).unwrap_or_default().chunks_exact(2);
-                members.for_each(|member| value.set(element(member[0].text()), member[1].text()));
+                let (members, _) = reply.items().get(1..).unwrap_or_default().as_chunks();
+                members.iter().for_each(|[name, member]| value.set(element(name.text()), member.text()));
             }
             BLOOM => read_filter(node, name, &mut value)?,
             "set" | "zset" | "hash" => read_members(node, name, kind, scope, &mut value)?,

@@ -119,7 +119,7 @@ fn close_unread<R: Ring>(core: &mut Core) {
 fn close_readers<R: Ring>(core: &mut Core, account: Account, [is_urgent, is_excessive]: [bool; 2]) {
     let (now_us, total) = (core.now.mono_us, core.pressure.holders.of(account));
     let patience_us = if total.has_waiters || is_urgent { SHORT_PATIENCE_US } else { PATIENCE_US };
-    let closed_id = Some(total.largest.1).filter(|_| (total.has_waiters || is_excessive) && is_overdue(core, account));
+    let closed_id = ((total.has_waiters || is_excessive) && is_overdue(core, account)).then_some(total.largest.1);
     for index in core.connections.slots() {
         let Some(connection) = core.connections.at(index).filter(|it| holders::bytes_of(it, account) > 0) else {
             continue;

@@ -116,7 +116,8 @@ fn from_base64(word: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = word.iter().filter_map(|byte| DIGITS.iter().position(|digit| digit == byte));
     let bits = Vec::from_iter(digits.flat_map(|digit| (0..6).rev().map(move |at| (digit >> at) as u8 & 1)));
-    let key = Vec::from_iter(bits.chunks_exact(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | bit)));
+    let key =
+        Vec::from_iter(bits.as_chunks::<8>().0.iter().map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | bit)));
     if encode_key(&key) == word { key } else { Vec::new() }
 }
 
