@@ -8,7 +8,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use client::SimulatedNetwork;
@@ -114,7 +115,8 @@ impl Simulation for Kernel {
     }
 
     fn wait_for_epoll(&self, epoll: BorrowedFd<'_>, timeout: Duration) {
-        wait_for_epoll(ObjectId::awaited(epoll), timeout);
+        let epoll = ObjectId::awaited(epoll);
+        threads::wait(&[epoll], timeout, &mut || epoll.readiness(IN) != 0);
     }
 
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) {
@@ -126,14 +128,24 @@ impl Simulation for Kernel {
     }
 
     fn run_loop(&self, runtime: &Runtime, mut work: Pin<&mut dyn Future<Output = ()>>) {
+        let (metrics, inner) = (runtime.metrics(), runtime.block_on(poll_fn(|it| Poll::Ready(it.waker().clone()))));
+        let noted = Arc::new(NotingWaker { is_woken: AtomicBool::new(false), inner });
+        let waker = Waker::from(Arc::clone(&noted));
         loop {
             let sleep = runtime.block_on(poll_fn(|context| {
                 LOOP_EXIT.set(Some(context.waker().clone()));
-                LOOP_SLEEP.take().map_or_else(|| work.as_mut().poll(context).map(|()| None), |it| Poll::Ready(Some(it)))
+                if let Some(sleep) = LOOP_SLEEP.take() {
+                    return Poll::Ready(Some(sleep));
+                }
+                noted.is_woken.store(false, Relaxed);
+                work.as_mut().poll(&mut Context::from_waker(&waker)).map(|()| None)
             }));
             LOOP_EXIT.set(None);
             let Some((epoll, timeout)) = sleep else { return };
-            wait_for_epoll(epoll, timeout);
+            // Tokio writes to its eventfd only while it is parked, and this loop sleeps outside of it.
+            threads::wait_for_either(epoll, timeout, &mut || {
+                epoll.readiness(IN) != 0 || noted.is_woken.load(Relaxed) || metrics.global_queue_depth() > 0
+            });
         }
     }
 
@@ -171,6 +183,15 @@ impl Simulation for Kernel {
     }
 }
 
-fn wait_for_epoll(epoll: ObjectId, timeout: Duration) {
-    threads::wait(&[epoll], timeout, &mut || epoll.readiness(IN) != 0);
+/// The waker of an event loop's main future. It records each wake-up.
+struct NotingWaker {
+    is_woken: AtomicBool,
+    inner: Waker,
+}
+
+impl Wake for NotingWaker {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Relaxed);
+        self.inner.wake_by_ref();
+    }
 }

@@ -194,7 +194,15 @@ pub(super) fn wait(objects: &[ObjectId], timeout: Duration, is_ready: &mut dyn F
 
 /// Like `wait`, for a condition that has just been false.
 pub(super) fn wait_for_change(objects: &[ObjectId], timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
-    let awaits_events = !objects.is_empty();
+    suspend_until(objects, !objects.is_empty(), timeout, is_ready);
+}
+
+/// Like `wait`, for a condition that both the events of `object` and the other threads of the process can change.
+pub(super) fn wait_for_either(object: ObjectId, timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+    if is_ready() { sleep(Duration::ZERO) } else { suspend_until(&[object], false, timeout, is_ready) }
+}
+
+fn suspend_until(objects: &[ObjectId], awaits_events: bool, timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
     let mut pause = Pause { until: now() + timeout, has_condition: true, awaits_events, has_run: true };
     AWAITED.with_borrow_mut(|all| all.extend(objects));
     loop {
