@@ -19,7 +19,7 @@ fn queued_writes_are_limited_by_maxmemory() {
 /// A directory on a real disk, since tmpfs may lack direct I/O. `scripts/on-disk` mounts another file system there.
 fn dir() -> tempfile::TempDir {
     let test = std::env::current_exe().expect("a test has a file");
-    let dir = test.ancestors().nth(3).expect("it is in target/debug/deps").join("tmp");
+    let dir = test.ancestors().nth(6).expect("it is in target/debug/build/PACKAGE/HASH/out").join("tmp");
     fs::create_dir_all(&dir).and_then(|()| tempfile::tempdir_in(dir)).expect("a temporary directory")
 }
 
