@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use cluster_sim::chaos::{Cluster, Kind, Settings};
+use cluster_sim::kernel::{LinkFault, set_link};
 use cluster_sim::wait_until;
 use redis::Value;
 
 use crate::episodes::{CUT, ms, one_shard, pass, primary};
-use crate::members::simulated;
+use crate::members::{simulated, simulated_with_seeds};
 
 fn ask(cluster: &Cluster, node: usize, command: &str) -> Value {
     cluster.server(node).client().send(&[command]).pop().unwrap_or(Value::Nil)
@@ -67,6 +68,26 @@ fn files_are_compared_by_position_whatever_the_clocks_say() {
         ];
         pass(&cluster, &faults);
         assert!(cluster.survey().shards.contains(&vec![replica, node]));
+    });
+}
+
+#[test]
+fn a_replica_that_was_cut_off_does_not_count_as_in_sync_after_a_handshake() {
+    simulated_with_seeds(3, || {
+        let cluster = one_shard(Settings { persistence: "--save=3600,1", ..Settings::default() });
+        let node = primary(&cluster, true);
+        let [cut_off, newest] = [1, 2].map(|it| (node + it) % 3);
+        let hosts = [node, cut_off].map(|it| cluster.server(it).process.host());
+        set_link(hosts[0], hosts[1], LinkFault::Cut);
+        let faults = [
+            // This fault cuts nothing itself. Its end repairs the link.
+            (node, Kind::Network(LinkFault::Cut, 0), 0, 2300),
+            (node, Kind::Command("SAVE"), 100, 0),
+            (newest, Kind::Stall("pinion-control"), 600, 7000),
+            (node, Kind::PowerLoss, 900, 100),
+        ];
+        pass(&cluster, &faults);
+        assert_eq!(cluster.survey().shards[0][0], newest);
     });
 }
 

@@ -149,9 +149,8 @@ impl ServerHost {
     /// The time since a replica last heard from its primary; `None` if it has never synced with it.
     fn lag(&self, link: &ReplicaLinkStats) -> Option<Duration> {
         let has_synced = link.is_connected || link.offset > 0 && !link.replication_id.is_empty();
-        // `heard_ms` also advances during a full sync.
-        let heard_ms = if link.is_connected { link.heard_ms } else { link.heard_ms.min(link.down_since_ms) };
-        has_synced.then(|| Duration::from_millis(self.parts.clock.clone().now().unix_ms.saturating_sub(heard_ms)))
+        let now_ms = self.parts.clock.clone().now().unix_ms;
+        has_synced.then(|| Duration::from_millis(now_ms.saturating_sub(link.heard_ms)))
     }
 
     /// Holds the views back while a job sets the data aside, if `view` would make the cores delete the only copy.

@@ -75,7 +75,12 @@ impl PrimarySocket {
         let now_ms = self.live.environment().unix_ms();
         if count > 0 && now_ms.abs_diff(self.published_ms) >= PUBLISH_EVERY_MS {
             self.published_ms = now_ms;
-            self.replica_role.update_stats(self.revision, |stats| stats.heard_ms = now_ms);
+            // A handshake or an unfinished full sync does not make this replica's data any newer.
+            self.replica_role.update_stats(self.revision, |stats| {
+                if stats.is_connected {
+                    stats.heard_ms = now_ms;
+                }
+            });
         }
         Ok(Some(count))
     }
