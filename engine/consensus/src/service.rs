@@ -31,8 +31,8 @@ fn failed(error: impl ToString) -> Status {
 /// `own` is this node's vote.
 fn read_vote_request(request: wire::VoteRequest, own: Vote) -> Result<VoteRequest<Types>, Malformed> {
     let (vote, last_log_id) = (codec::read_vote(request.vote)?, request.last.map(codec::read_log_id));
-    // A term has one leader, and its successor campaigns in the next. A delayed transfer from an earlier leader must not
-    // depose the current one.
+    // A term has one leader, and its successor campaigns in the next. A delayed transfer from an earlier leader must
+    // not depose the current one.
     let is_from_own_leader = request.is_transfer && vote.leader_id().term() == own.leader_id().term() + 1;
     Ok(VoteRequest { vote, last_log_id, leadership_transfer_from: is_from_own_leader.then_some(own) })
 }

@@ -225,16 +225,17 @@ impl Drop for Server {
 /// The `pinion` binary that Cargo built with this test.
 ///
 /// Cargo gives the binary's path only to the tests of the `pinion` package. Tests of other packages rely on `cargo test
-/// --workspace`, which builds it in a directory above the test program. Doc tests run elsewhere, but have that
-/// directory in their library path.
+/// --workspace`, which puts it beside the directory `build` that holds the test programs. Doc tests run elsewhere, but
+/// have subdirectories of `build` in their library path.
 pub fn pinion_program() -> PathBuf {
-    // A test program is in `build/PACKAGE/HASH/out` of the profile's directory.
-    let beside_tests = || env::current_exe().unwrap().ancestors().take(6).last().unwrap().join("pinion");
-    let program = env::var_os("CARGO_BIN_EXE_pinion").map_or_else(beside_tests, PathBuf::from);
+    if let Some(program) = env::var_os("CARGO_BIN_EXE_pinion") {
+        return program.into();
+    }
     let libraries = env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
-    let others = env::split_paths(&libraries).map(|directory| directory.join("pinion"));
-    let found = [program.clone()].into_iter().chain(others).find(|path| path.is_file());
-    found.unwrap_or_else(|| panic!("{} is missing: run `cargo test --workspace`", program.display()))
+    let paths = Vec::from_iter(env::current_exe().into_iter().chain(env::split_paths(&libraries)));
+    let builds = paths.iter().flat_map(|path| path.ancestors()).filter(|directory| directory.ends_with("build"));
+    let found = builds.map(|directory| directory.with_file_name("pinion")).find(|path| path.is_file());
+    found.expect("the pinion program is missing: run `cargo test --workspace`")
 }
 
 /// The first two CPUs that this process may use, as the value of `--cores`; just one on a single-CPU host.

@@ -80,8 +80,8 @@ fn a_replica_that_was_cut_off_does_not_count_as_in_sync_after_a_handshake() {
         let hosts = [node, cut_off].map(|it| cluster.server(it).process.host());
         set_link(hosts[0], hosts[1], LinkFault::Cut);
         let faults = [
-            // This fault cuts nothing itself. Its end repairs the link.
-            (node, Kind::Network(LinkFault::Cut, 0), 0, 2300),
+            // This fault cuts nothing itself. Its end repairs the link, just after the replica has given it up.
+            (node, Kind::Network(LinkFault::Cut, 0), 0, 2800),
             (node, Kind::Command("SAVE"), 100, 0),
             (newest, Kind::Stall("pinion-control"), 600, 7000),
             (node, Kind::PowerLoss, 900, 100),
