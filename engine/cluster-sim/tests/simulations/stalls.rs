@@ -50,6 +50,39 @@ fn a_paused_leader_costs_other_shards_no_request_and_no_blocked_client() {
     });
 }
 
+/// The leader finds the replies to its heartbeats only at its next turn, when it must also judge whether they are late.
+#[test]
+fn nodes_that_take_turns_on_a_processor_fail_no_write() {
+    simulated(|| {
+        let settings = Settings { node_count: 3, replicas: 0, lease: ms(15_000), ..Settings::default() };
+        let cluster = Cluster::form(settings);
+        let servers = Vec::from_iter(cluster.survey().shards.iter().map(|shard| cluster.server(shard[0])));
+        let mut clients = Vec::from_iter(servers.iter().map(|server| server.connect()));
+        let let_pass = |time| {
+            let due = kernel::now() + time;
+            wait_until("the time has passed", || kernel::now() >= due);
+        };
+        // Each node has the last of the first turns once.
+        for first in 0..3 {
+            servers.iter().for_each(|server| server.freeze());
+            for turn in first..first + 36 {
+                clients[turn % 3].write_all(format!("SET {} 1\r\n", ["b", "c", "a"][turn % 3]).as_bytes()).unwrap();
+                let_pass(ms(101));
+                servers[turn % 3].resume();
+                let_pass(ms(900));
+                servers[turn % 3].freeze();
+            }
+            servers.iter().for_each(|server| server.resume());
+            for client in &mut clients {
+                let mut replies = [0; 60];
+                client.read_exact(&mut replies).unwrap();
+                assert_eq!(String::from_utf8_lossy(&replies), "+OK\r\n".repeat(12));
+            }
+            let_pass(ms(4000));
+        }
+    });
+}
+
 #[test]
 fn the_node_timeout_changes_at_run_time() {
     simulated(|| {

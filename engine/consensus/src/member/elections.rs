@@ -4,7 +4,9 @@
 //! When elections keep failing, this node restarts its Raft instance with longer timeouts. It shortens them again
 //! once its disk is faster. No safety rule depends on these timeouts.
 //!
-//! A leader whose heartbeats arrive, but too slowly for leases, would never be replaced. It restarts as a follower.
+//! A leader whose heartbeats arrive, but too slowly for leases, would never be replaced. It stops sending them, and
+//! later restarts as a follower. openraft's own check for this stays off: after a pause of the process, it decides
+//! before the replies that arrived meanwhile are read.
 
 use std::cmp::Ordering;
 use std::time::{Duration, Instant};
@@ -15,7 +17,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{Member, lock};
+use super::{Current, Member, lock};
 use crate::error::Error;
 use crate::raft::Types;
 use crate::store::Machine;
@@ -26,6 +28,16 @@ const SNAPSHOT_EVERY: u64 = 1000;
 const STRETCHED_TIMEOUT_MAX: Deadline = Deadline::new(5000, 100);
 /// How often a node with stretched timeouts measures its disk again.
 const MEASURE_EVERY: Deadline = Deadline::new(1000, 100);
+
+impl Current {
+    /// How long ago a majority has last accepted this leader; `None` if none has, or if this node does not lead.
+    fn majority_ack_age(&self) -> Option<Duration> {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let (members, now) = (metrics.membership_config.membership(), Instant::now());
+        let acked_at = self.acks.of_majority(members, self.id, metrics.current_term, now);
+        acked_at.filter(|_| metrics.state.is_leader()).map(|at| now - at)
+    }
+}
 
 impl Member {
     /// How long a voter refuses to vote for another node after it has heard from the leader. Voters start an election
@@ -50,9 +62,6 @@ impl Member {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
             backoff: Some("25ms 50ms ...200ms".to_owned()),
             enable_pre_vote: Some(true),
-            // A leader whose followers respond too late cannot grant leases, so it stops sending heartbeats to trigger
-            // an election.
-            quorum_loss_probe_interval: Some(stretched_ms(lease)),
             // A process started from a copy of the leader's files must not also lead.
             enable_leader_restore: Some(false),
             // A follower's log can be restored from a backup, and openraft would panic on the leader. Reports detect it
@@ -87,6 +96,11 @@ impl Member {
         loop {
             self.next_round(self.timing().report_every()).await;
             let Some(current) = self.current() else { continue };
+            if current.majority_ack_age().is_some_and(|age| age > self.election_lease()) {
+                // This process may have been paused, and the replies may be unread.
+                sleep(self.timing().report_every() / 5).await;
+            }
+            let ack_age = current.majority_ack_age();
             let (metrics, stretch) = (current.raft.metrics().borrow_watched().clone(), *lock(&self.0.stretch));
             if metrics.current_leader.is_some() || calm.0 != current.id {
                 calm = (current.id, metrics.current_term);
@@ -94,8 +108,7 @@ impl Member {
             // Thanks to pre-votes, the term rises only while a majority is reachable.
             let elections = metrics.current_term.saturating_sub(calm.1);
             let is_following = metrics.current_leader.is_some_and(|leader| leader != current.id);
-            let members = metrics.membership_config.membership();
-            let acked_at = current.acks.of_majority(members, current.id, metrics.current_term, Instant::now());
+            current.raft.runtime_config().heartbeat(ack_age.is_none_or(|age| age <= self.election_lease() * stretch));
             let next = if elections >= 3 || elections >= 2 && self.stretch_for_disk() > stretch {
                 self.stretch_for_disk().max(stretch * 2).min(self.stretch_max())
             } else if stretch > 1 && is_following && measured_at.elapsed() >= self.within(MEASURE_EVERY) {
@@ -105,7 +118,7 @@ impl Member {
             } else {
                 stretch
             };
-            let is_late = metrics.state.is_leader() && acked_at.is_none_or(|at| at.elapsed() > self.election_lease());
+            let is_late = metrics.state.is_leader() && ack_age.is_none_or(|age| age > self.election_lease());
             late_since = is_late.then(|| late_since.unwrap_or_else(Instant::now));
             let must_step_down = late_since.take_if(|since| since.elapsed() > self.timing().lease * stretch).is_some();
             if must_step_down {
