@@ -406,8 +406,9 @@ fn modified_or_swapped_encrypted_frames_are_invalid() {
             rig.offer(name, OLD, None, 1).unwrap();
             rig.write_all();
         }
-        let blocks: Vec<usize> =
-            (1 << 20..rig.disk.len()).step_by(l2::BLOCK_BYTES).filter(|at| rig.disk[*at] != 0).collect();
+        // Any single byte of an encrypted frame can be zero.
+        let is_written = |at: &usize| rig.disk[*at..][..l2::BLOCK_BYTES].iter().any(|byte| *byte != 0);
+        let blocks: Vec<usize> = (1 << 20..rig.disk.len()).step_by(l2::BLOCK_BYTES).filter(is_written).collect();
         (rig, blocks)
     };
     let (mut rig, blocks) = with_both();
