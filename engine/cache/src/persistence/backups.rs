@@ -130,7 +130,7 @@ pub struct Backups {
     pub samples_reads: bool,
     /// The sampled keys, each after its length in two little-endian bytes.
     pub reads: Vec<u8>,
-    /// When the last restore ended, in Unix milliseconds; `u64::MAX` during one.
+    /// When the last restore ended, in Unix milliseconds, until the schedule takes it; `u64::MAX` during one.
     pub restored_ms: u64,
     jobs: VecDeque<BackupJob>,
     job_count: u64,
@@ -139,6 +139,11 @@ pub struct Backups {
 }
 
 impl Backups {
+    /// Returns `restored_ms`, and the end of each restore only once.
+    pub fn take_restored_ms(&mut self) -> u64 {
+        if self.restored_ms == u64::MAX { u64::MAX } else { std::mem::take(&mut self.restored_ms) }
+    }
+
     /// Queues a request and returns the number of its job; `None` if too many are running.
     pub fn submit(&mut self, request: BackupRequest) -> Option<u64> {
         // Monitoring must not fill the queue while the bucket hangs.

@@ -33,6 +33,13 @@ impl Schedule {
         is_due && now_ms >= self.failed_ms + pause_ms.min(interval_ms)
     }
 
+    /// Keeps a clock that was set back from delaying backups by as much.
+    pub fn note_time(&mut self, now_ms: u64) {
+        for at_ms in [&mut self.since_ms, &mut self.failed_ms].into_iter().chain(&mut self.last_ms) {
+            *at_ms = now_ms.min(*at_ms);
+        }
+    }
+
     pub fn note_success(&mut self, taken_ms: u64) {
         (self.last_ms, self.failure_count) = (Some(taken_ms), 0);
     }
@@ -71,6 +78,17 @@ mod tests {
         schedule.note_failure(HOUR);
         schedule.note_restore(2 * HOUR);
         assert_eq!([0, FIRST_DELAY_MS].map(|it| schedule.should_start(HOUR, 2 * HOUR + it)), [false, true]);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_delays_a_backup_by_at_most_the_interval() {
+        let mut schedule = Schedule::new(100 * HOUR);
+        schedule.note_success(101 * HOUR);
+        schedule.note_time(50 * HOUR);
+        assert_eq!(schedule.due_ms(HOUR), Some(51 * HOUR));
+        schedule.note_failure(51 * HOUR);
+        schedule.note_time(HOUR);
+        assert!(schedule.should_start(HOUR, HOUR + RETRY_MS));
     }
 
     #[test]

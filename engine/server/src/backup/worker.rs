@@ -72,7 +72,9 @@ async fn take_backups(context: &Context, store: &Store) {
         let (now_ms, owns_data) = (context.now_ms(), context.owns_data());
         let interval_ms = context.live.settings().backup_interval.as_millis() as u64;
         let progress = Progress { context, jobs };
-        schedule.note_restore(context.saves.backups().restored_ms.min(now_ms));
+        schedule.note_time(now_ms);
+        let restored_ms = context.saves.backups().take_restored_ms();
+        schedule.note_restore(restored_ms.min(now_ms));
         context.saves.backups().stats.due_ms = schedule.due_ms(interval_ms).filter(|_| owns_data);
         if !owns_data {
             (schedule, survey_at_ms) = (Schedule::new(now_ms), Some(0));
@@ -83,7 +85,7 @@ async fn take_backups(context: &Context, store: &Store) {
         } else if !progress.jobs.is_empty() || schedule.should_start(interval_ms, now_ms) && context.is_serving() {
             take_backup(context, store, &mut schedule, &progress).await;
             survey_at_ms = None;
-        } else if survey_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
+        } else if survey_at_ms.is_some_and(|at_ms| at_ms <= now_ms || at_ms > now_ms + SURVEY_RETRY_MS) {
             let has_surveyed = survey(context, store, &mut schedule).await;
             survey_at_ms = (!has_surveyed).then(|| context.now_ms() + SURVEY_RETRY_MS);
         }
