@@ -122,6 +122,11 @@ impl Vm {
         self.exchange.end.set(Some(reason));
     }
 
+    /// The size of the encoded reply of a script that has ended.
+    pub fn reply_bytes(&self) -> usize {
+        self.exchange.reply.borrow().len()
+    }
+
     /// Passes the encoded reply of a script that has ended to `read`, and frees it.
     pub fn take_reply<T>(&mut self, read: impl FnOnce(&[u8]) -> T) -> T {
         let result = read(&self.exchange.reply.borrow());

@@ -6,6 +6,7 @@
 //!   replication      writes, and PUBLISH
 //!   links            PUBLISH
 //!   messages         PUBLISH to a subscriber that lags
+//!   replies          a script whose reply has been large
 //!   removed values   a write that may remove a value which a reply still refers to
 //!   core             whoever sends a message, while too many are on their way between cores
 //! ```
@@ -28,6 +29,7 @@ use crate::wait::{Wait, WaitReason, WaitReasons};
 /// The holds that `wait_of` applies.
 const FED: WaitReasons = WaitReasons::of(&[
     WaitReason::Core,
+    WaitReason::Replies,
     WaitReason::Messages,
     WaitReason::Snapshot,
     WaitReason::Replication,
@@ -111,6 +113,8 @@ fn adds_to(cache: &Cache, cx: Context<'_>, reason: WaitReason) -> bool {
         let kind = if is_sharded { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
         let channel = || TopicName::new(&cache.shards, request.arg(1));
         match reason {
+            // Only an attempt shows the size of a command's reply: see `execute::try_read`.
+            WaitReason::Replies => false,
             WaitReason::Snapshot => writes,
             WaitReason::Replication => writes || publishes,
             WaitReason::Links => publishes && !is_sharded,

@@ -602,6 +602,20 @@ fn large_reads_of_many_clients_wait_for_each_other() {
 }
 
 #[test]
+fn scripts_with_large_replies_wait_for_each_other() {
+    let request = "EVAL \"return redis.call('LRANGE', KEYS[1], 0, -1)\" 1 list\r\n";
+    let (server, readers) = herd(&["--threads", "1"], request);
+    let mut client = server.client();
+    wait_until("the first stalled readers are closed", || {
+        assert!(sample(&mut client, Account::Replies)[1] < 48 << 20);
+        assert_eq!(run(&mut client, "EVAL return(1) 0"), "int(1)");
+        number(&mut client, "evicted_clients") > 0
+    });
+    readers.iter().for_each(|reader| _ = reader.shutdown(Shutdown::Both));
+    assert!(!query::<String>(&mut client, "INFO errorstats").contains("errorstat"));
+}
+
+#[test]
 fn long_replies_that_need_memory_to_begin_wait_for_each_other() {
     let server = Server::start(&["--maxmemory", "80mb", "--threads", "1"]);
     let mut client = server.client();

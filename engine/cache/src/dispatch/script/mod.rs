@@ -5,6 +5,7 @@ pub(crate) mod slow;
 
 use interface::modes::cache_mode;
 use interface::spec::Command;
+use interface::steps::LARGE_REPLY_BYTES;
 use interface::{Call, CommandError, Verdict};
 use protocol::Reply;
 use scripts::{Ending, Flag, Step};
@@ -88,7 +89,7 @@ pub(crate) fn run(
     let stop = calls::advance(cache, &mut running, policy);
     cache.shards.hold_group(was_held);
     cache.fetches.is_done = has_fetched;
-    record_producer(cache, request.arg(1));
+    record_producer(cache, request.arg(1), &running);
     if !cache.shards.is_single_core() {
         record_length(cache, request.arg(1), running.began_ns, stop == Stop::Finished);
     }
@@ -109,7 +110,10 @@ pub(crate) fn run(
 
 /// Makes the next runs of a script wait for the full accounts to which it has just added.
 #[inline]
-pub(super) fn record_producer(cache: &mut Cache, name: &[u8]) {
+pub(super) fn record_producer(cache: &mut Cache, name: &[u8], running: &Running) {
+    if matches!(running.step, Step::Done(Ending::Reply)) && running.vm.reply_bytes() > LARGE_REPLY_BYTES {
+        cache.scripts.fed.set(WaitReason::Replies, true);
+    }
     if cache.waits.held().is_empty() && cache.scripts.fed.is_empty() {
         return;
     }
@@ -122,6 +126,7 @@ pub(super) fn record_producer(cache: &mut Cache, name: &[u8]) {
         }
     }
 }
+
 /// Records whether a run was short.
 fn record_length(cache: &Cache, name: &[u8], began_ns: u64, has_finished: bool) {
     let spent_ns = if has_finished { cache.timing.read().saturating_sub(began_ns) } else { u64::MAX };

@@ -122,7 +122,7 @@ impl Cache {
         self.shards.suspend_group();
         self.fetches.is_done = has_fetched;
         match &slow.running {
-            Some(running) => script::record_producer(self, running.request.arg(1)),
+            Some(running) => script::record_producer(self, running.request.arg(1), running),
             None => self.scripts.fed = <_>::default(),
         }
         let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, slow.began_ns);
