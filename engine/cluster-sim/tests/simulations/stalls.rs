@@ -62,7 +62,7 @@ fn nodes_that_take_turns_on_a_processor_fail_no_write() {
             let due = kernel::now() + time;
             wait_until("the time has passed", || kernel::now() >= due);
         };
-        // Each node has the last of the first turns once.
+        // Each node begins once, so that the leader has every position in the order of turns.
         for first in 0..3 {
             servers.iter().for_each(|server| server.freeze());
             for turn in first..first + 36 {
