@@ -387,6 +387,26 @@ fn an_empty_successor_fetches_the_ssd_items_of_a_replica_that_may_not_take_over(
 }
 
 #[test]
+fn clients_return_to_a_primary_whose_power_was_off_for_longer_than_their_timeout() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 3, replicas: 0, ..Settings::default() });
+        let lasts_ms = cluster.settings.lease.as_millis() as u64 * 22 / 10;
+        pass(&cluster, &[(cluster.survey().shards[0][0], Kind::PowerLoss, 0, lasts_ms)]);
+    });
+}
+
+#[test]
+fn a_new_node_joins_whichever_of_its_first_writes_finds_the_disk_full() {
+    simulated(|| {
+        let cluster = one_shard(Settings { sync_time: ms(60), ..Settings::default() });
+        for after_ms in (130..800).step_by(60) {
+            let node = cluster.survey().shards[0][2];
+            pass(&cluster, &[(node, Kind::Replacement, 0, 100), (node, Kind::FullDisk, after_ms, 1000)]);
+        }
+    });
+}
+
+#[test]
 fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
     simulated(|| {
         let cluster = Cluster::form(Settings { lease: ms(10_000), ..Settings::default() });

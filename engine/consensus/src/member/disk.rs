@@ -39,9 +39,18 @@ impl Member {
         }
     }
 
+    /// Any call into openraft can fail because of a write, and then returns an error of its own.
+    pub(super) fn cause_of(&self, error: Error) -> Error {
+        match (&error, self.store().failure()) {
+            (Error::Library(_), Some(failure)) => self.disk_failure(&failure),
+            _ => error,
+        }
+    }
+
     /// Stops Raft, and waits until the file can be written, but at least for `pause`. Returns `error` if it is not the
     /// disk's.
     pub(super) async fn await_disk(&self, error: Error, pause: Duration) -> Result<(), Error> {
+        let error = self.cause_of(error);
         if !error.is_of_disk() {
             return Err(error);
         }

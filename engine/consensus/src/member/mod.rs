@@ -417,7 +417,7 @@ impl Member {
                     Ok(())
                 }
             };
-            if let Err(why) = outcome {
+            if let Err(why) = outcome.map_err(|error| self.cause_of(error)) {
                 tracing::warn!("the cluster change failed: {why}");
                 if why.is_of_disk() {
                     *lock(&self.0.interruption) = Some(why);

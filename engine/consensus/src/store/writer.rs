@@ -39,6 +39,11 @@ impl Store {
         lock(&self.0.queue).began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
+    /// Why a write has failed since the file was opened, if one has.
+    pub(crate) fn failure(&self) -> Option<String> {
+        lock(&self.0.queue).failure.clone()
+    }
+
     /// Queues a write that is synced with the next one, or after a moment. A node that has lost its configuration file
     /// depends on the applied state being recent.
     ///
@@ -57,7 +62,7 @@ impl Store {
                 let _ = store.sync().await;
             }
         });
-        lock(&self.0.queue).failure.clone().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+        self.failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
     }
 
     /// Queues a write, and waits until it is on disk.
