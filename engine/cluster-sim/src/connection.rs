@@ -10,6 +10,10 @@ use redis::{ConnectionLike, Parser, RedisResult, Value};
 
 use crate::kernel::Kernel;
 
+/// A client waits for a new connection for its timeout divided by this. The simulated network does not retransmit the
+/// handshake, so a longer wait would outlast the return of the server's host.
+const CONNECT_DIVISOR: u32 = 20;
+
 thread_local!(static CLIENTS: Environment = Environment::simulated(&Kernel));
 
 /// A connection. After an I/O error or a timeout it stays closed.
@@ -25,7 +29,8 @@ pub(crate) fn connect(port: u16, timeout: Duration) -> io::Result<Stream> {
 impl Connection {
     /// Connects. If that fails, the connection is closed.
     pub fn open(port: u16, timeout: Duration) -> Connection {
-        Connection { stream: connect(port, timeout).ok(), parser: Parser::new() }
+        let stream = connect(port, timeout / CONNECT_DIVISOR).ok().filter(|it| it.set_timeout(Some(timeout)).is_ok());
+        Connection { stream, parser: Parser::new() }
     }
 
     /// Sends commands, whose words are separated by spaces, in one pipeline. Without all replies, it returns none.
