@@ -7,6 +7,9 @@ use crate::dispatch::{Cache, Outcome, access};
 use crate::session::ClientIndex;
 use crate::verbs::Verb;
 
+/// No user has this name, because it contains a space.
+const UNKNOWN_USER: &[u8] = b"(unknown user)";
+
 /// Handles a request of an unauthenticated client.
 #[cold]
 pub(super) fn first_request(
@@ -23,7 +26,9 @@ pub(super) fn first_request(
     let answer: &[u8] = match (verb, value) {
         (Verb::Set, Some(value)) => {
             let mut parts = value.bytes().splitn(2, |&byte| byte == b' ');
-            match (parts.next(), parts.next()) {
+            // A client without credentials sends an ordinary value here, which must stay out of ACL LOG.
+            let user = parts.next().map(|name| if cache.acl.users.get(name).is_some() { name } else { UNKNOWN_USER });
+            match (user, parts.next()) {
                 (Some(user), Some(password)) if log_in(cache, client, [user, password]) => b"STORED",
                 (Some(_), Some(_)) => b"CLIENT_ERROR authentication failure",
                 (_, None) | (None, _) => b"CLIENT_ERROR bad authentication token format",

@@ -416,6 +416,9 @@ fn first_request_must_authenticate() {
         ("set k 0 0 2|hi|get k|", "STORED|VALUE k 0 2|hi|END|"),
         ("|", "CLIENT_ERROR bad command line format|"),
     ]);
+    text.rig.run("AUTH secret");
+    let log = text.rig.run("ACL LOG");
+    assert!(log.contains("'username' 'default'") && log.contains("(unknown user)") && !log.contains("other"), "{log}");
 }
 
 /// `quit` must close the connection instead of asking for authentication.
