@@ -51,7 +51,7 @@ pub fn follow(session: &mut Session<'_>, plan: &Plan) -> Result<(), Failure> {
         if active_at.elapsed() > session.within(SILENCE_MAX) {
             let (cause, left) = (cause(session, open[0], &reports), count(left));
             return Err(Kind::Failed.because(format!(
-                "{left} of {} did not move: {cause}; the same command continues from here",
+                "{left} of {} did not move: {cause}; repeat the command to continue from here",
                 plural(total, "slot")
             )));
         }
@@ -80,8 +80,8 @@ fn cause(session: &Session<'_>, transfer: &Transfer, reports: &Value) -> String 
     for node in [from, to].into_iter().flatten() {
         if node.is_down {
             return format!("{} is down", address(node));
-        } else if node.primary.is_some() {
-            return format!("{} has become a replica", address(node));
+        } else if let Some(primary) = node.primary.and_then(|id| session.layout.view.node(id)) {
+            return format!("{} has taken over from {}, so name that node instead", address(primary), address(node));
         }
     }
     let (Some(from), Some(to)) = (from, to) else { return "the layout has changed".to_owned() };
