@@ -362,7 +362,10 @@ impl Tier {
             };
             let is_in_use = self.generation_of(slot).is_some_and(|(_, now)| now == generation);
             let frame = if is_in_use { self.frame_of(slot, generation, &mut page) } else { None };
+            let is_corrupt = is_in_use && frame.is_none();
             walk.chunked = frame.is_some_and(|frame| chunked.assembly.add(&frame)).then_some(chunked);
+            // A read that has failed leaves no page, and is counted as an error.
+            self.stats.damaged += u64::from(is_corrupt && !page.is_empty());
             return Step::Skipped(page.len());
         }
         if !self.is_yielded(walk.yields, chunked.assembly.id, chunked.head) {

@@ -55,6 +55,20 @@ fn a_walk_yields_every_item_once() {
     }
 }
 
+#[test]
+fn a_walk_counts_a_large_value_with_a_corrupt_chunk() {
+    for is_encrypted in [false, true] {
+        let mut rig = roomy(is_encrypted);
+        rig.offer(&name(0), &value(0, BYTES), None, 1).unwrap();
+        rig.settle();
+        let end = rig.disk.iter().rposition(|byte| *byte != 0).unwrap();
+        rig.disk[end - 10_000] ^= 1;
+        let mut walk = rig.tier.walk_items();
+        assert!(finish(&mut rig, &mut walk, |_, _| {}).is_empty());
+        assert_eq!(rig.tier.stats().damaged, 1);
+    }
+}
+
 /// The keys change after the first page was read, and before its items are yielded.
 #[test]
 fn only_a_snapshot_yields_items_that_changed_after_its_start() {
