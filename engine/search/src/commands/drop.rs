@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cache::dispatch::Event;
-use cache::{Cache, ClientIndex, Job, JobState, Outcome, Wait, WaitReason};
+use cache::{Cache, ClientIndex, Incident, Job, JobState, Outcome, Wait, WaitReason};
 use interface::spec::{Command, Spec, category};
 use interface::{Call, CommandError};
 use item::Keyspace;
@@ -45,6 +45,11 @@ pub fn drop_index(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> 
     if find(cache, call, call.arg(1)).is_none() {
         // Clients compare the text, which has a capital I only here.
         require(call.is(&DROP_INDEX_IF_EXISTS) || call.is(&DROP_IF_EXISTS), || "Unknown Index name".into())?;
+        if cache.is_replicated(call) {
+            // The name may be an alias that was not copied from Redis, and the index then stays.
+            let example = || format!("\"{}\": no index has this name, so none was dropped", call.arg(1).escape_ascii());
+            cache.incidents().note(Incident::IndexChangeSkipped, example);
+        }
         reply.ok();
         return Ok(Outcome::Done);
     }

@@ -81,13 +81,15 @@ fn a_full_server_without_eviction_answers_a_first_word_query_also_after_a_restar
 }
 
 #[test]
-fn a_replicated_definition_that_is_refused_is_skipped_with_a_warning() {
-    let directory = tempfile::tempdir().unwrap();
-    let commands = "FT._CREATEIFNX g SCHEMA g GEO;FT._ALTERIFNX g SCHEMA ADD t TAG;FT.ALIASUPDATE a g;SET k v";
-    std::fs::write(directory.path().join("appendonly.aof"), stream_of(commands)).unwrap();
-    let (mut server, mut client) = Server::start_in(directory.path(), &AOF);
-    wait_for_reply(&mut client, "EXISTS k", |reply| reply == "int(1)");
-    assert!(server.log_line("skipped a replicated change").contains("does not support GEO"));
+fn a_replicated_change_that_cannot_be_applied_is_skipped_with_a_warning() {
+    let refused = "FT._CREATEIFNX g SCHEMA g GEO;FT._ALTERIFNX g SCHEMA ADD t TAG;FT.ALIASUPDATE a g;SET k v";
+    for (commands, why) in [(refused, "does not support GEO"), ("FT._DROPINDEXIFX alias;SET k v", "none was dropped")] {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("appendonly.aof"), stream_of(commands)).unwrap();
+        let (mut server, mut client) = Server::start_in(directory.path(), &AOF);
+        wait_for_reply(&mut client, "EXISTS k", |reply| reply == "int(1)");
+        assert!(server.log_line("skipped a replicated change").contains(why));
+    }
 }
 
 #[test]
