@@ -72,6 +72,27 @@ fn files_are_compared_by_position_whatever_the_clocks_say() {
 }
 
 #[test]
+fn a_replica_that_lacks_writes_in_the_primarys_files_does_not_count_as_in_sync() {
+    simulated(|| {
+        let settings = Settings { node_count: 6, replicas: 2, persistence: "--save=3600,1", ..Settings::default() };
+        let cluster = Cluster::form(settings);
+        let survey = cluster.survey();
+        let tag = survey.shards.iter().position(|shard| !shard.contains(&survey.leader.unwrap())).unwrap();
+        let [node, cut_off, newest] = survey.shards[tag][..] else { panic!("{:?}", survey.shards) };
+        let hosts = [node, cut_off].map(|it| cluster.server(it).process.host());
+        set_link(hosts[0], hosts[1], LinkFault::Cut);
+        let faults = [
+            (node, Kind::Network(LinkFault::Cut, 0), 0, 4000),
+            (node, Kind::Command("SAVE"), 0, 0),
+            (newest, Kind::Stall("pinion-control"), 0, 7000),
+            (node, Kind::PowerLoss, 300, 100),
+        ];
+        pass(&cluster, &faults);
+        assert_eq!(cluster.survey().shards[tag][0], newest);
+    });
+}
+
+#[test]
 fn a_replica_that_was_cut_off_does_not_count_as_in_sync_after_a_handshake() {
     simulated_with_seeds(3, || {
         let cluster = one_shard(Settings { persistence: "--save=3600,1", ..Settings::default() });

@@ -81,7 +81,7 @@ impl Timing {
 struct NodeState {
     report: Report,
     reported_at: Duration,
-    /// When the node last worked as a primary; `None` if this leader has not seen it do so.
+    /// When the node last worked with its data; `None` if this leader has not seen it do so.
     served_until: Option<Duration>,
     /// Until when its reports may be those that the network has held back during its latest silence.
     backlog_until: Duration,
@@ -121,6 +121,8 @@ pub struct Supervisor {
     elected_at: Duration,
     /// When all leases of earlier leaders have expired. Final once `has_been_confirmed`.
     inherited_until: Duration,
+    /// The nodes that earlier leaders had found to be down. Final once `has_been_confirmed`.
+    inherited_down: Vec<NodeId>,
     has_been_confirmed: bool,
     /// The start and end of the latest unbroken period in which reports arrived on time and leadership was confirmed.
     connected_period: (Duration, Duration),
@@ -137,6 +139,7 @@ impl Supervisor {
             timing,
             elected_at: now,
             inherited_until: now + timing.over_after(),
+            inherited_down: Vec::new(),
             has_been_confirmed: false,
             connected_period: (now, now),
             known: HashMap::new(),
@@ -160,10 +163,11 @@ impl Supervisor {
         (self.has_been_confirmed && is_due).then_some(own_ms)
     }
 
-    fn note_recorded_lease(&mut self, view: &View, is_confirmed: bool) {
+    fn note_view(&mut self, view: &View, is_confirmed: bool) {
         let recorded = Timing { lease: view.lease() };
         if !self.has_been_confirmed {
             self.inherited_until = self.inherited_until.max(self.elected_at + recorded.over_after());
+            self.inherited_down = view.nodes().iter().filter(|node| node.is_down).map(|node| node.id).collect();
         }
         self.has_been_confirmed |= is_confirmed;
         let is_capped = !recorded.lease.is_zero() && recorded.lease < self.own_timing.lease;
@@ -189,7 +193,7 @@ impl Supervisor {
         acked_ago: Option<Duration>,
         now: Duration,
     ) -> Grant {
-        self.note_recorded_lease(view, acked_ago.is_some());
+        self.note_view(view, acked_ago.is_some());
         let (timeout, age) = (self.timing.lease, acked_ago.unwrap_or(Duration::MAX));
         let is_confirmed = age < timeout;
         let proposed =

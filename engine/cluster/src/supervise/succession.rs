@@ -8,6 +8,7 @@
 //!
 //! Invariants
 //! - A primary that has restarted serves only after every replica has reported, or one that was in sync until the end.
+//!   A replica that lacks writes in the primary's files was not, so those that may have been in sync must report too.
 //! - The node that serves next has the best position among the replicas that have halted.
 //! - A replica in a full sync counts with the position of its old data, since the new data includes those writes.
 //! - A replica that lacks SSD items is a donor, if a complete one can catch up with it in time.
@@ -114,11 +115,13 @@ impl Supervisor {
             (self.candidates(view, primary, now), if is_loading { Step::Wait } else { Step::Keep });
         let is_replaced = |dead: &Node| view.nodes().iter().any(|node| node.replaces(dead));
         let is_any_fresh = candidates.iter().any(|it| it.is_fresh || cause == Cause::Stalled && it.has_all(&known));
-        if !is_any_fresh {
+        let are_all_behind = own.is_some() && candidates.iter().all(|it| !it.is_fresh || Some(it.rank) < own);
+        if !is_any_fresh || are_all_behind {
             if own.is_some() || is_replaced(primary) {
                 let mut missing = view
                     .replicas_of(id)
-                    .filter(|node| !is_replaced(node) && candidates.iter().all(|it| it.id != node.id));
+                    .filter(|node| !is_replaced(node) && candidates.iter().all(|it| it.id != node.id))
+                    .filter(|node| !is_any_fresh || !self.has_failed_before(node.id, &known));
                 if let Some(node) = missing.find(|it| is_patient || self.silence(it.id, now) < self.timing.over_after())
                 {
                     // A node that has yet to learn of its promotion only looks as if it had restarted.
@@ -169,6 +172,13 @@ impl Supervisor {
             true => Step::Promote { replica: node, whole_until_ms },
             false => Step::Wait,
         }
+    }
+
+    /// True if a replica had been out of service for over a lease when its primary stopped serving.
+    fn has_failed_before(&self, replica: NodeId, primary: &NodeState) -> bool {
+        let served_until = self.known.get(&replica).and_then(|known| known.served_until);
+        served_until.is_none() && self.inherited_down.contains(&replica)
+            || primary.served_until > Some(served_until.unwrap_or(self.elected_at) + self.timing.over_after())
     }
 
     /// The replicas that report and are not stuck.

@@ -269,6 +269,29 @@ fn a_restarted_primary_waits_for_a_replica_that_is_down_unless_told_otherwise() 
 }
 
 #[test]
+fn a_replica_that_is_behind_the_files_does_not_stand_in_for_one_that_failed_with_the_primary() {
+    for (offset, absent_tenths, has_new_leader, awaited) in [
+        (50, 0, false, None),
+        (49, 0, false, Some(id(3))),
+        (49, 0, true, Some(id(3))),
+        (49, 20, false, None),
+        (49, 20, true, None),
+    ] {
+        let (mut scene, reports) = (Scene::new(), shard(synced(50), synced(offset), synced(50)));
+        assert_eq!(scene.pass(12, &reports), None);
+        if let Some(change) = scene.pass(absent_tenths, &reports[..3]) {
+            scene.view = scene.view.apply(&change).unwrap().at_epoch(7);
+            assert_eq!(scene.pass(5, &reports[..3]), None);
+        }
+        if has_new_leader {
+            scene.rules = Supervisor::new(Timing { lease: TENTH * 10 }, scene.now);
+        }
+        scene.pass(20, &shard(files(5, 50), synced(offset), synced(50))[..3]);
+        assert_eq!(scene.on_report(1, files(5, 50)).awaited, awaited, "{offset} {absent_tenths} {has_new_leader}");
+    }
+}
+
+#[test]
 fn a_promoted_replica_is_not_told_to_wait_for_its_former_primary() {
     let mut scene = Scene::new();
     assert_eq!(scene.pass(12, &[1, 2, 3, 4].map(|number| (number, at(50, Some(0))))), None);
