@@ -30,6 +30,18 @@ fn a_primary_whose_syncs_hang_is_replaced_even_if_it_leads() {
 }
 
 #[test]
+fn a_leader_with_a_full_disk_hands_over_before_its_own_failover() {
+    simulated(|| {
+        let cluster = one_shard(Settings { persistence: "--appendonly=yes", sync_time: ms(60), ..Settings::default() });
+        let node = primary(&cluster, true);
+        // If the election began only with the failover's log entry, the disk would be repaired first.
+        pass(&cluster, &[(node, Kind::FullDisk, 0, 3200)]);
+        assert_ne!(cluster.survey().shards[0][0], node);
+        assert!(!cluster.server(node).log().contains("the change failed"));
+    });
+}
+
+#[test]
 fn a_primary_with_a_stuck_thread_is_replaced() {
     simulated(|| is_replaced("", &[(Kind::Stall("pinion-core-1"), true), (Kind::Stall("pinion-feed"), false)]));
 }

@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
 use super::Member;
@@ -37,6 +38,24 @@ impl Member {
             }
             resumed_at = Some(Instant::now());
         }
+    }
+
+    /// Transfers the leadership of a primary that is about to be replaced for a disk error. It could probably not store
+    /// its own failover, and the election would only begin then. Returns false if this node does not lead, has no such
+    /// error, or is needed for a majority.
+    pub(super) async fn resign_before_failover(&self) -> bool {
+        let Some(current) = self.current().filter(|_| self.0.host.has_disk_error()) else { return false };
+        let (metrics, view) = (current.raft.metrics().borrow_watched().clone(), self.known_view());
+        let members = metrics.membership_config.membership();
+        let is_up = |id: &u64| members.get_node(id).and_then(|it| view.node(it.node)).is_some_and(|node| !node.is_down);
+        let others_up = members.voter_ids().filter(|id| *id != current.id).filter(is_up).count();
+        let is_due = metrics.state.is_leader() && others_up * 2 > members.voter_ids().count();
+        if is_due {
+            tracing::info!("this node hands over the Raft leadership, because it cannot write its files");
+            // If this fails, the voters elect a leader after their timeout.
+            let _ = self.resign().await;
+        }
+        is_due
     }
 
     /// Any call into openraft can fail because of a write, and then returns an error of its own.

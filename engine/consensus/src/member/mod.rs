@@ -65,6 +65,9 @@ pub trait Host: Send + Sync + 'static {
     /// True if `protected-mode` is on.
     fn is_protected_mode(&self) -> bool;
 
+    /// True if the cache refuses writes because it cannot write its files.
+    fn has_disk_error(&self) -> bool;
+
     /// The cache's current epoch and replication state.
     fn report(&self) -> Report;
 
@@ -111,6 +114,7 @@ pub trait Host: Send + Sync + 'static {
 
     /// Reports why this node takes no part in the cluster, or with `None` that it does again.
     fn note_fault(&self, error: Option<&Error>);
+
     /// Reports the state of Raft.
     fn note_raft(&self, status: RaftStatus);
 

@@ -43,7 +43,7 @@ impl Current {
 impl Member {
     /// Reports to the leader and passes its grants to the cache. Returns the fatal error that stops it.
     pub(super) async fn run_reporter(&self) -> Error {
-        let (mut timing, mut late_count, mut term) = (self.timing(), 0, 0);
+        let (mut timing, mut late_count, mut term, mut has_resigned) = (self.timing(), 0, 0, false);
         loop {
             let interruption = lock(&self.0.interruption).take();
             if let Some(why) = self.find_fault().or(interruption) {
@@ -93,6 +93,10 @@ impl Member {
                 }
                 self.0.host.follow(&grant);
                 self.note_granted(grant.timeout);
+                // Only once per stall, or two such nodes would pass the leadership back and forth.
+                let is_replaced = grant.lease.is_zero() && report.stale_for.is_some();
+                has_resigned =
+                    report.stall.is_some() && (has_resigned || is_replaced && self.resign_before_failover().await);
             }
             let (every, elapsed) = (timing.report_every(), self.0.host.now() - sent);
             // Report again sooner if this node has no lease, or if it or another node has not applied the latest view

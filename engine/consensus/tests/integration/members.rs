@@ -45,6 +45,10 @@ impl Host for FakeHost {
         Some(Ok(()))
     }
 
+    fn has_disk_error(&self) -> bool {
+        false
+    }
+
     fn is_protected_mode(&self) -> bool {
         true
     }

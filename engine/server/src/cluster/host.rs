@@ -260,6 +260,12 @@ impl Host for ServerHost {
         }
     }
 
+    fn has_disk_error(&self) -> bool {
+        let HostParts { primary_role, live, saves, .. } = &self.parts;
+        let settings = live.settings();
+        DiskFault::find(primary_role, saves, settings.stop_writes_on_bgsave_error, &settings.save).is_some()
+    }
+
     fn is_protected_mode(&self) -> bool {
         self.parts.live.settings().protected_mode
     }
@@ -447,19 +453,18 @@ impl Host for ServerHost {
     }
 
     fn health(&self) -> Option<Health> {
-        let HostParts { clustering, replica_role, primary_role, live, saves, .. } = &self.parts;
+        let HostParts { clustering, replica_role, primary_role, live, .. } = &self.parts;
         let (state, link) = (clustering.cluster_state(), replica_role.stats());
         let (is_replica, has_slots) = (state.myself().primary.is_some(), !state.myself().slots.is_empty());
         let (offset, lag) =
             if is_replica { (link.offset, self.lag(&link)) } else { (primary_role.stats().offset, None) };
-        let settings = live.settings();
-        let disk_fault = DiskFault::find(primary_role, saves, settings.stop_writes_on_bgsave_error, &settings.save);
+        let (has_disk_error, settings) = (self.has_disk_error(), live.settings());
         let status = Status {
             offset,
             supports_classes: true,
             has_copy: if is_replica { clustering.has_copy() } else { has_slots },
             lag,
-            is_failover_disabled: settings.is_failover_disabled() || disk_fault.is_some(),
+            is_failover_disabled: settings.is_failover_disabled() || has_disk_error,
             wanted_replicas: (!settings.cluster_seeds.is_empty()).then_some(settings.cluster_replicas),
             migration_barrier: settings.cluster_allow_replica_migration.then_some(settings.cluster_migration_barrier),
             ..Status::default()
