@@ -289,8 +289,9 @@ impl Episode<'_> {
         let mut runs =
             writes.chunk_by(|a, b| is_unconfirmed(a) && is_unconfirmed(b) && b.times[1] < a.times[1] + lease);
         let run = runs.find(|run| run[run.len() - 1].times[1] - run[0].times[1] > lease * UNREPLICATED_LEASES)?;
-        // After a restart the replicas wait for a snapshot.
-        let awaits_snapshot = self.faults.iter().any(|fault| fault.kind == Kind::Stall("pinion-saves"))
+        // After a restart the replicas wait for a snapshot. Its thread may be reading back the previous one.
+        let delays_snapshots = |kind| matches!(kind, Kind::Stall("pinion-saves") | Kind::SlowReads(_));
+        let awaits_snapshot = self.faults.iter().any(|fault| delays_snapshots(fault.kind))
             && self.faults.iter().any(|fault| fault.kind.ends_process());
         (shard.len() > 1
             && !awaits_snapshot
