@@ -42,6 +42,20 @@ fn a_leader_with_a_full_disk_hands_over_before_its_own_failover() {
 }
 
 #[test]
+fn a_leader_that_keeps_pausing_does_not_hold_up_a_failover() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 6, ..Settings::default() });
+        let survey = cluster.survey();
+        let leader = survey.leader.unwrap();
+        let tag = survey.shards.iter().position(|shard| !shard.contains(&leader)).unwrap();
+        let node = survey.shards[tag][0];
+        pass(&cluster, &[(leader, Kind::Stutter(ms(420)), 0, 12_000), (node, Kind::Crash, 1000, 10_000)]);
+        assert_ne!(cluster.survey().shards[tag][0], node);
+        cluster.server(leader).log_line("pauses too often");
+    });
+}
+
+#[test]
 fn a_primary_with_a_stuck_thread_is_replaced() {
     simulated(|| is_replaced("", &[(Kind::Stall("pinion-core-1"), true), (Kind::Stall("pinion-feed"), false)]));
 }

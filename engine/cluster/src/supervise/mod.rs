@@ -332,6 +332,12 @@ impl Supervisor {
         changes.min_by_key(|change| !matches!(change, Change::Failover { .. }))
     }
 
+    /// True if `decide` would propose a failover, but for a recent pause of this leader.
+    pub fn withholds_failover(&self, view: &View, now: Duration) -> bool {
+        let is_due = |node| matches!(self.decide_for(view, node, now), Some(Change::Failover { .. }));
+        !self.has_caught_up(now) && view.nodes().iter().any(is_due)
+    }
+
     /// False if this leader was itself paused or partitioned and has yet to catch up on reports.
     fn has_caught_up(&self, now: Duration) -> bool {
         let (since, until) = self.connected_period;

@@ -20,6 +20,8 @@ use crate::{report_codec, wire};
 
 /// A smaller difference between the two clocks is taken for a delay between reading them.
 const CLOCK_READ_DELAY: Duration = Duration::from_millis(10);
+/// How long a leader may put off a failover because of its own pauses.
+const WITHHELD_MAX: Deadline = Deadline::new(0, 100);
 /// How long a stopping node waits for a change of voters.
 const STOP_WAIT_MAX: Deadline = Deadline::new(8000, 200);
 
@@ -140,16 +142,23 @@ impl Member {
 
     /// The leader's loop, which proposes failovers and adjusts the voters.
     pub(super) async fn run_leader(self) {
+        let mut withheld_since = None;
         loop {
             let checks_per_report = if lock(&self.0.supervisor).is_some() { 2 } else { 1 };
             self.next_round(self.timing().report_every() / checks_per_report).await;
             let Some(current) = self.current() else { continue };
             if current.raft.metrics().borrow_watched().state != ServerState::Leader {
-                *lock(&self.0.supervisor) = None;
+                (*lock(&self.0.supervisor), withheld_since) = (None, None);
                 continue;
             }
             let view = Arc::clone(&current.views.borrow());
             if view.nodes().is_empty() {
+                continue;
+            }
+            if self.has_withheld_too_long(&view, &mut withheld_since) {
+                tracing::warn!("this node hands over the Raft leadership: it pauses too often to decide on a failover");
+                // If this fails, the voters elect a leader after their timeout.
+                let _ = self.resign().await;
                 continue;
             }
             let supervised = lock(&self.0.supervisor).as_ref().map(|(_, rules)| self.next_change(rules, &view));
@@ -174,6 +183,14 @@ impl Member {
                 }
             }
         }
+    }
+
+    /// A leader decides nothing shortly after a pause of its own, so one that keeps pausing would never fail over.
+    fn has_withheld_too_long(&self, view: &View, since: &mut Option<Instant>) -> bool {
+        let now = self.0.began.elapsed();
+        let withholds = lock(&self.0.supervisor).as_ref().is_some_and(|(_, rules)| rules.withholds_failover(view, now));
+        *since = withholds.then(|| since.unwrap_or_else(Instant::now));
+        since.take_if(|since| since.elapsed() > self.within(WITHHELD_MAX)).is_some()
     }
 
     /// Prepares this node to stop. It first waits until forgotten nodes have lost their votes: operators stop such
