@@ -118,10 +118,9 @@ impl Supervisor {
         let are_all_behind = own.is_some() && candidates.iter().all(|it| !it.is_fresh || Some(it.rank) < own);
         if !is_any_fresh || are_all_behind {
             if own.is_some() || is_replaced(primary) {
-                let mut missing = view
-                    .replicas_of(id)
-                    .filter(|node| !is_replaced(node) && candidates.iter().all(|it| it.id != node.id))
-                    .filter(|node| !is_any_fresh || !self.has_failed_before(node.id, &known));
+                let may_be_newer = |node: &&Node| !is_any_fresh || !self.has_failed_before(node.id, &known);
+                let is_missing = |node: &&Node| !is_replaced(node) && candidates.iter().all(|it| it.id != node.id);
+                let mut missing = view.replicas_of(id).filter(is_missing).filter(may_be_newer);
                 if let Some(node) = missing.find(|it| is_patient || self.silence(it.id, now) < self.timing.over_after())
                 {
                     // A node that has yet to learn of its promotion only looks as if it had restarted.
