@@ -3,6 +3,7 @@
 use protocol::memcache::split_value;
 use protocol::{Reply, Request};
 
+use crate::acl::NODE_USER;
 use crate::dispatch::{Cache, Outcome, access};
 use crate::session::ClientIndex;
 use crate::verbs::Verb;
@@ -27,7 +28,8 @@ pub(super) fn first_request(
         (Verb::Set, Some(value)) => {
             let mut parts = value.bytes().splitn(2, |&byte| byte == b' ');
             // A client without credentials sends an ordinary value here, which must stay out of ACL LOG.
-            let user = parts.next().map(|name| if cache.acl.users.get(name).is_some() { name } else { UNKNOWN_USER });
+            let is_user = |name: &[u8]| name == NODE_USER.as_bytes() || cache.acl.users.get(name).is_some();
+            let user = parts.next().map(|name| if is_user(name) { name } else { UNKNOWN_USER });
             match (user, parts.next()) {
                 (Some(user), Some(password)) if log_in(cache, client, [user, password]) => b"STORED",
                 (Some(_), Some(_)) => b"CLIENT_ERROR authentication failure",
