@@ -13,6 +13,9 @@ use cluster_sim::chaos::{self, Cluster, Fault, Kind, Settings};
 use cluster_sim::{kernel, simulate};
 use rustix::time::{ClockId, clock_gettime};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs clusters of whole Pinion nodes on simulated time, with random faults. Exits with 1 after a violation.
 #[derive(Parser)]
 struct Options {

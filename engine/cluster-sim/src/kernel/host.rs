@@ -120,7 +120,7 @@ impl Host {
     pub(super) fn clocks(&self) -> Clocks {
         let scaled = |time: Duration| {
             START_SINCE_BOOT
-                + Duration::from_nanos((time.as_nanos() as f64 * (1.0 + self.drift) + self.gained_ns) as u64)
+                + Duration::from_nanos((time.as_nanos() as u64 as f64 * (1.0 + self.drift) + self.gained_ns) as u64)
         };
         Clocks {
             boot: scaled(now()),

@@ -15,7 +15,7 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 use environment::FOREVER;
 
 use super::events::ObjectId;
-use super::host::{HostId, now};
+use super::host::{Clocks, HostId, now};
 use super::libraries::{CLOCKS, LOOP_EXIT};
 
 const STACK_BYTES: usize = 4 << 20;
@@ -52,13 +52,14 @@ struct Thread {
     /// Its condition may have changed since it last checked.
     is_woken: bool,
     stalled_until: Duration,
-    /// When it runs next.
-    due: Duration,
+    /// When it runs next. Every step compares this for all threads, which is much faster with one number.
+    due_ns: u64,
 }
 
 impl Thread {
     fn schedule(&mut self) {
-        self.due = if self.is_woken { self.stalled_until } else { self.pause.until.max(self.stalled_until) };
+        let due = if self.is_woken { self.stalled_until } else { self.pause.until.max(self.stalled_until) };
+        self.due_ns = due.as_nanos() as u64;
     }
 
     fn wake(&mut self) {
@@ -72,6 +73,7 @@ thread_local! {
     static THREADS: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
     static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     static CURRENT: Cell<ProcessId> = const { Cell::new(ProcessId(0)) };
+    static LAST_CLOCKS: Cell<Option<(ProcessId, Duration, Clocks)>> = const { Cell::new(None) };
     static YIELDER: Cell<*const Yielder<bool, Pause>> = const { Cell::new(ptr::null()) };
     /// The objects that the running thread is about to wait for.
     static AWAITED: RefCell<Vec<ObjectId>> = const { RefCell::new(Vec::new()) };
@@ -142,11 +144,21 @@ impl ProcessId {
             YIELDER.set(yielder);
             run();
         });
-        let (body, due, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
-        THREADS.with_borrow_mut(|all| {
-            let (pause, awaited, is_woken) = Default::default();
-            all.push(Thread { process: self, name, body, pause, awaited, is_woken, stalled_until: due, due })
-        });
+        let (body, stalled_until, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
+        let (pause, awaited, is_woken, due_ns) = Default::default();
+        let mut thread = Thread { process: self, name, body, pause, awaited, is_woken, stalled_until, due_ns };
+        thread.schedule();
+        THREADS.with_borrow_mut(|all| all.push(thread));
+    }
+
+    /// Most threads only check their conditions, which changes neither the time nor a host.
+    fn clocks(self) -> Clocks {
+        let known = LAST_CLOCKS.get().filter(|(process, at, _)| (*process, *at) == (self, now()));
+        known.map(|(.., clocks)| clocks).unwrap_or_else(|| {
+            let clocks = self.host().with(|host| host.clocks());
+            LAST_CLOCKS.set(Some((self, now(), clocks)));
+            clocks
+        })
     }
 
     fn stalled_until(self, name: &str) -> Duration {
@@ -246,16 +258,16 @@ pub(super) fn wake_for(object: ObjectId) {
 
 /// Lists the threads that can run now, and returns when the next one can.
 pub(super) fn find_due(due: &mut Vec<usize>) -> Duration {
-    let (now, mut next) = (now(), FOREVER);
+    let (now_ns, mut next_ns) = (now().as_nanos() as u64, u64::MAX);
     THREADS.with_borrow(|all| {
         for (index, thread) in all.iter().enumerate() {
-            next = next.min(thread.due);
-            if thread.due <= now {
+            next_ns = next_ns.min(thread.due_ns);
+            if thread.due_ns <= now_ns {
                 due.push(index);
             }
         }
     });
-    next
+    Duration::from_nanos(next_ns)
 }
 
 /// Runs a thread until it waits. Returns false if it has only checked its condition.
@@ -264,7 +276,7 @@ pub(super) fn resume(index: usize) -> bool {
     let (process, body, is_woken) = THREADS.with_borrow_mut(|all| take(&mut all[index]));
     let mut body = body.expect("one thread runs at a time");
     CURRENT.set(process);
-    CLOCKS.set(Some(process.host().with(|host| host.clocks())));
+    CLOCKS.set(Some(process.clocks()));
     let outcome = body.resume(is_woken);
     CLOCKS.set(None);
     YIELDER.set(ptr::null());
