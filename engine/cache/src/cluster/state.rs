@@ -205,6 +205,7 @@ struct Shared {
     revision: AtomicU64,
     /// The end of this node's lease, in monotonic microseconds.
     leased_until_us: AtomicU64,
+    was_leased: AtomicBool,
     /// Until when an election is known to be in progress.
     electing_until_us: AtomicU64,
     /// No other node still serves slots under an epoch older than this.
@@ -245,6 +246,7 @@ impl Clustering {
             cluster_state: Mutex::new(Arc::new(cluster_state)),
             revision,
             leased_until_us,
+            was_leased: AtomicBool::new(false),
             settled,
             electing_until_us: AtomicU64::new(0),
             released: Mutex::default(),
@@ -350,7 +352,13 @@ impl Clustering {
     /// `settled`.
     pub fn extend_lease(&self, until_us: u64, settled: u64) {
         self.0.settled.fetch_max(settled, Ordering::AcqRel);
+        self.0.was_leased.store(true, Ordering::Release);
         self.0.leased_until_us.fetch_max(until_us, Ordering::AcqRel);
+    }
+
+    /// True if this process has had a lease, even one that was revoked.
+    pub(crate) fn was_leased(&self) -> bool {
+        self.0.was_leased.load(Ordering::Acquire)
     }
 
     /// Records that an election is in progress, and is likely to bring a new lease.

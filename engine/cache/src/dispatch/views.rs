@@ -128,7 +128,7 @@ fn note_shard(clustering: &Clustering, before: &ClusterState, next: &ClusterStat
 /// Begins or ends this node's term, as the cluster's rules decide.
 fn note_role(clustering: &Clustering, before: &ClusterState, next: &ClusterState) {
     let mut copy = clustering.copy();
-    let (was_leased, has_data) = (clustering.leased_until_us() > 0, clustering.has_copy() && copy.is_loaded);
+    let (was_leased, has_data) = (clustering.was_leased(), clustering.has_copy() && copy.is_loaded);
     match cluster::term_change([before.myself(), next.myself()], &next.view, was_leased, has_data) {
         TermChange::Keep => {}
         TermChange::End => copy.is_writer = false,

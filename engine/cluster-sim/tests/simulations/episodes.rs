@@ -407,6 +407,31 @@ fn a_new_node_joins_whichever_of_its_first_writes_finds_the_disk_full() {
 }
 
 #[test]
+fn a_replica_whose_disk_is_full_at_its_promotion_does_not_wait_for_the_old_primary() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 6, ..Settings::default() });
+        let survey = cluster.survey();
+        let shard = survey.shards.iter().find(|shard| !shard.contains(&survey.leader.unwrap())).unwrap();
+        let replica = cluster.server(shard[1]);
+        pass(&cluster, &[(shard[0], Kind::PowerLoss, 0, 8000), (shard[1], Kind::FullDisk, 500, 1500)]);
+        replica.log_line("the Raft log can be written again");
+        assert!(!replica.log().contains("this shard is not served"), "{}", replica.log());
+    });
+}
+
+#[test]
+fn a_failed_write_to_the_raft_log_is_repaired_before_the_next_change_needs_the_log() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let leader = primary(&cluster, true);
+        let other = (0..3).find(|it| *it != leader).unwrap();
+        // The applied state is synced 200 ms after the change.
+        pass(&cluster, &[(other, Kind::Command("CLUSTER FAILOVER"), 0, 0), (leader, Kind::FullDisk, 150, 500)]);
+        assert!(cluster.server(leader).log().contains("the Raft log can be written again"));
+    });
+}
+
+#[test]
 fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
     simulated(|| {
         let cluster = Cluster::form(Settings { lease: ms(10_000), ..Settings::default() });

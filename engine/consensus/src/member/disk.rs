@@ -10,6 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
 use super::Member;
+use super::leading::other_voters_up;
 use crate::error::Error;
 
 /// How often a failed disk is tried again.
@@ -47,8 +48,7 @@ impl Member {
         let Some(current) = self.current().filter(|_| self.0.host.has_disk_error()) else { return false };
         let (metrics, view) = (current.raft.metrics().borrow_watched().clone(), self.known_view());
         let members = metrics.membership_config.membership();
-        let is_up = |id: &u64| members.get_node(id).and_then(|it| view.node(it.node)).is_some_and(|node| !node.is_down);
-        let others_up = members.voter_ids().filter(|id| *id != current.id).filter(is_up).count();
+        let others_up = other_voters_up(members, &view, current.id).count();
         let is_due = metrics.state.is_leader() && others_up * 2 > members.voter_ids().count();
         if is_due {
             tracing::info!("this node hands over the Raft leadership, because it cannot write its files");

@@ -64,6 +64,12 @@ pub(super) fn wanted_voters(membership: &Membership, view: &View, healths: &Heal
     (ids.len() == wanted.len() && !ids.is_empty() && !is_current).then_some(ids)
 }
 
+/// The member IDs of the voters that are not down, apart from `own`.
+pub(super) fn other_voters_up(membership: &Membership, view: &View, own: u64) -> impl Iterator<Item = u64> {
+    let is_up = |id: &u64| membership.get_node(id).and_then(|it| view.node(it.node)).is_some_and(|node| !node.is_down);
+    membership.voter_ids().filter(move |id| *id != own).filter(is_up)
+}
+
 impl Member {
     /// Handles a report, as the leader.
     pub(crate) fn answer_report(&self, request: &wire::ReportRequest) -> Result<wire::ReportReply, Status> {
@@ -224,9 +230,7 @@ impl Member {
     pub(super) async fn resign(&self) -> Result<(), Error> {
         let Some(current) = self.current() else { return Ok(()) };
         let (metrics, view) = (current.raft.metrics().borrow_watched().clone(), Arc::clone(&current.views.borrow()));
-        let members = metrics.membership_config.membership();
-        let is_up = |id: &u64| members.get_node(id).and_then(|it| view.node(it.node)).is_some_and(|node| !node.is_down);
-        let others = members.voter_ids().filter(|id| *id != current.id).filter(is_up);
+        let others = other_voters_up(metrics.membership_config.membership(), &view, current.id);
         let matched = |id: &u64| *metrics.replication.as_ref()?.get(id)?;
         let heard = |id: &u64| *metrics.heartbeat.as_ref()?.get(id)?;
         let successor = others.max_by_key(|id| (matched(id), heard(id).map(|at| at.into_inner())));

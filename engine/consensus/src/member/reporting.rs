@@ -122,8 +122,10 @@ impl Member {
         if self.is_duplicate() {
             return Some(Error::Duplicate(self.0.plan.own, self.0.plan.path.clone()));
         }
-        let error = self.current()?.raft.metrics().borrow_watched().running_state.clone().err()?;
-        (error != Fatal::Stopped).then(|| self.disk_failure(&error))
+        let error = self.current()?.raft.metrics().borrow_watched().running_state.clone().err();
+        let error = error.filter(|error| *error != Fatal::Stopped).map(|error| error.to_string());
+        // Raft learns of a failed deferred write only with its next one, which may be that of a failover.
+        error.or_else(|| self.store().failure()).map(|error| self.disk_failure(&error))
     }
 
     pub(super) fn disk_failure(&self, error: &dyn ToString) -> Error {

@@ -58,7 +58,7 @@ impl Store {
         tokio::spawn(async move {
             tokio::time::sleep(SYNC_DELAY).await;
             if lock(&store.0.queue).count == count {
-                // The next write reports a failure.
+                // `failure` has the error.
                 let _ = store.sync().await;
             }
         });
