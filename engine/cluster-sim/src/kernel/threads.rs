@@ -19,6 +19,11 @@ use super::host::{Clocks, HostId, now};
 use super::libraries::{CLOCKS, LOOP_EXIT};
 
 const STACK_BYTES: usize = 4 << 20;
+/// A thread polls while its timeouts are at most this long, and nothing wakes it.
+const POLL_MAX: Duration = Duration::from_millis(1);
+/// Its timers are then late by this share of the time that it has polled, up to `SLACK_MAX`, which saves many steps.
+const SLACK_DIVISOR: u32 = 4;
+const SLACK_MAX: Duration = Duration::from_millis(2);
 
 /// Names a process. Each start of a server is another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,14 +57,23 @@ struct Thread {
     /// Its condition may have changed since it last checked.
     is_woken: bool,
     stalled_until: Duration,
+    polls_since: Option<Duration>,
     /// When it runs next. Every step compares this for all threads, which is much faster with one number.
     due_ns: u64,
 }
 
 impl Thread {
     fn schedule(&mut self) {
-        let due = if self.is_woken { self.stalled_until } else { self.pause.until.max(self.stalled_until) };
+        let slack = |since| ((self.pause.until - since) / SLACK_DIVISOR).min(SLACK_MAX);
+        let timer = || self.pause.until + self.polls_since.map(slack).unwrap_or_default();
+        let due = if self.is_woken { self.stalled_until } else { timer().max(self.stalled_until) };
         self.due_ns = due.as_nanos() as u64;
+    }
+
+    /// Records a pause after a run, which only a timer has begun unless the thread `was_woken`.
+    fn note_pause(&mut self, until: Duration, was_woken: bool) {
+        let is_polling = !was_woken && now() < until && until <= now() + POLL_MAX;
+        self.polls_since = is_polling.then(|| self.polls_since.unwrap_or(now()));
     }
 
     fn wake(&mut self) {
@@ -145,8 +159,9 @@ impl ProcessId {
             run();
         });
         let (body, stalled_until, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
-        let (pause, awaited, is_woken, due_ns) = Default::default();
-        let mut thread = Thread { process: self, name, body, pause, awaited, is_woken, stalled_until, due_ns };
+        let (pause, awaited, is_woken, polls_since, due_ns) = Default::default();
+        let mut thread =
+            Thread { process: self, name, body, pause, awaited, is_woken, stalled_until, polls_since, due_ns };
         thread.schedule();
         THREADS.with_borrow_mut(|all| all.push(thread));
     }
@@ -288,11 +303,12 @@ pub(super) fn resume(index: usize) -> bool {
         };
         let thread = &mut all[index];
         (thread.body, thread.pause) = (Some(body), pause);
-        thread.schedule();
         if pause.has_run {
+            thread.note_pause(pause.until, is_woken);
             thread.awaited.clear();
             AWAITED.with_borrow_mut(|awaited| thread.awaited.append(awaited));
         }
+        thread.schedule();
         pause.has_run
     });
     if has_run {
