@@ -150,11 +150,16 @@ pub(crate) fn parse(bytes: &[u8], tag_bytes: usize) -> Option<Frame<'_>> {
     Some(Frame { id: number(8)?, epoch: number(24)?, part, record, value, bytes: bytes_for(payload_bytes, tag_bytes) })
 }
 
+/// The ID of the frame that `bytes` would start with, unless it is zero. Nothing is verified.
+pub(crate) fn id_at(bytes: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*bytes.get(CHECK_BYTES..)?.first_chunk()?)).filter(|id| *id != 0)
+}
+
 /// The ID and size of the chunk that `bytes` seem to start with. Nothing is verified.
 pub(crate) fn chunk_at(bytes: &[u8], tag_bytes: usize) -> Option<(u64, usize)> {
     let (payload_bytes, ..) =
         layout(bytes).filter(|(bytes, _, part)| *part == Part::Chunk && *bytes <= FRAME_BYTES_MAX)?;
-    Some((u64::from_le_bytes(*bytes.get(CHECK_BYTES..)?.first_chunk()?), bytes_for(payload_bytes, tag_bytes)))
+    Some((id_at(bytes)?, bytes_for(payload_bytes, tag_bytes)))
 }
 
 /// The payload size, record size and part that a frame's header states.

@@ -10,6 +10,7 @@
 //!   it is that of a backup. A scan finds those among the `MovedKeys`.
 //! - The large values of all walks share a limit. A walk waits for room before it reads the first chunk.
 //! - A walk of current items first waits for the items that were in the queue.
+//! - A corrupt frame costs a walk no other item.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -61,6 +62,14 @@ struct Span {
     end: u64,
 }
 
+/// Bytes that are neither frames nor padding: damage, or what an earlier generation has left after the last write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Gap {
+    /// It is damage if a frame follows.
+    Unexplained,
+    Counted,
+}
+
 /// A large value whose head the walk has passed.
 #[derive(Debug)]
 struct Chunked {
@@ -88,6 +97,8 @@ pub struct Walk {
     awaited: Option<u64>,
     /// It has just skipped a chunk, so another one probably follows.
     is_in_chunks: bool,
+    /// What it is skipping.
+    gap: Option<Gap>,
 }
 
 impl Walk {
@@ -102,8 +113,8 @@ impl Walk {
     }
 
     fn new(yields: Yields, spans: VecDeque<Span>) -> Walk {
-        let (page, read, chunked, awaited) = (Vec::new(), None, None, None);
-        Walk { yields, spans, page, page_at: 0, read, chunked, resume_at: 0, awaited, is_in_chunks: false }
+        let (page, read, chunked, awaited, gap) = (Vec::new(), None, None, None, None);
+        Walk { yields, spans, page, page_at: 0, read, chunked, resume_at: 0, awaited, is_in_chunks: false, gap }
     }
 }
 
@@ -264,7 +275,7 @@ impl Tier {
         let Some(span) = walk.spans.front().copied() else { return Step::Done };
         if span.at >= span.end || self.shared.generation(self.geometry.region_of(span.at).0) != span.generation {
             walk.spans.pop_front();
-            (walk.page, walk.read) = (Vec::new(), None);
+            (walk.page, walk.read, walk.gap) = (Vec::new(), None, None);
             return Step::Skipped(0);
         }
         if let Err(step) = self.load_frame(walk, span) {
@@ -272,14 +283,12 @@ impl Tier {
         }
         let (yields, rest) = (walk.yields, &mut walk.page[(span.at - walk.page_at) as usize..]);
         let is_frame = self.verify_and_decrypt(rest, self.address(span.generation, span.at));
-        let parsed = frame::parse(rest, self.tag_bytes);
-        let Some(frame) = parsed.filter(|_| is_frame) else {
-            // Padding or damage. The next write starts at a block boundary.
-            let is_indexed = parsed.is_some_and(|frame| self.is_yielded(yields, frame.id, (span.at, span.generation)));
-            self.stats.damaged += u64::from(is_indexed);
-            walk.spans[0].at = (span.at + 1).next_multiple_of(BLOCK_BYTES as u64);
-            return Step::Skipped((walk.spans[0].at - span.at) as usize);
+        let Some(frame) = frame::parse(rest, self.tag_bytes).filter(|_| is_frame) else {
+            let bytes = self.skip_gap(yields, span, rest, &mut walk.gap);
+            walk.spans[0].at += bytes as u64;
+            return Step::Skipped(bytes);
         };
+        self.stats.damaged += u64::from(walk.gap.take() == Some(Gap::Unexplained) && self.counts_gaps(yields));
         (walk.spans[0].at, walk.is_in_chunks) = (span.at + frame.bytes as u64, frame.part != Part::Whole);
         let epoch = |record: &Record<'_>| frame.epoch.wrapping_add(self.ignored_flushes(yields, record.keyspace().0));
         let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(epoch(record), *record, now_ms));
@@ -310,6 +319,36 @@ impl Tier {
             }
             (true, _, Part::Whole | Part::Chunk) => Step::Item(Item { record, value: frame.value }),
         }
+    }
+
+    /// Counts the damage at the start of `span`, where `rest` has no valid frame. Returns the distance to the next
+    /// frame that the walk may have to yield, or else to the next block, where a write may have started.
+    fn skip_gap(&mut self, yields: Yields, span: Span, rest: &[u8], gap: &mut Option<Gap>) -> usize {
+        let block_bytes = BLOCK_BYTES - span.at as usize % BLOCK_BYTES;
+        let is_zero = |bytes: &[u8]| bytes.iter().take(block_bytes).all(|byte| *byte == 0);
+        if gap.is_none() && block_bytes < BLOCK_BYTES && is_zero(rest) {
+            return block_bytes;
+        }
+        let is_indexed = |at: usize| {
+            let address = (span.at + at as u64, span.generation);
+            frame::id_at(&rest[at..]).is_some_and(|id| self.is_yielded(yields, id, address))
+        };
+        let units = (0..block_bytes.min(rest.len())).step_by(UNIT_BYTES as usize).skip(1);
+        let mut headers = units.filter(|at| frame::needed_bytes(&rest[*at..], self.tag_bytes).is_some());
+        let bytes = headers.find(|at| is_indexed(*at)).unwrap_or(block_bytes);
+        let (region, offset) = self.geometry.region_of(span.at);
+        // The end is not known for a region that an earlier process has written.
+        let end = Some(self.census.regions[region as usize].end).filter(|end| *end < self.geometry.region_bytes);
+        let is_damage = is_indexed(0) || gap.is_none() && self.counts_gaps(yields) && Some(offset) < end;
+        self.stats.damaged += u64::from(is_damage);
+        *gap = if is_damage { Some(Gap::Counted) } else { gap.or(Some(Gap::Unexplained)) };
+        bytes
+    }
+
+    /// False if a gap has another explanation than damage: a walk of keys may begin anywhere, and a failed write or
+    /// read leaves one.
+    fn counts_gaps(&self, yields: Yields) -> bool {
+        yields != Yields::Keys && self.stats.errors == 0
     }
 
     /// Makes the walk's page hold the whole frame at the start of `span`, or returns the step to take instead.

@@ -1,11 +1,11 @@
 //! Walks yield every item once, and never a value that its key no longer has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use l2::{DiskOp, Step, Walk};
 
 use crate::large::{BYTES, roomy, value};
-use crate::rig::{Name, Rig, value_of};
+use crate::rig::{Name, Rig, small, value_of};
 
 type Items = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -66,6 +66,46 @@ fn a_walk_counts_a_large_value_with_a_corrupt_chunk() {
         let mut walk = rig.tier.walk_items();
         assert!(finish(&mut rig, &mut walk, |_, _| {}).is_empty());
         assert_eq!(rig.tier.stats().damaged, 1);
+    }
+}
+
+#[test]
+fn a_corrupt_byte_costs_a_walk_one_item_and_is_counted() {
+    for is_encrypted in [false, true] {
+        let mut rig = roomy(is_encrypted);
+        (0..60).for_each(|number| rig.offer(&name(number), &value(number, 100), None, 1).unwrap());
+        let damage = |rig: &mut Rig| {
+            let (mut walk, before) = (rig.tier.walk_items(), rig.tier.stats().damaged);
+            (60 - finish(rig, &mut walk, |_, _| {}).len(), rig.tier.stats().damaged - before)
+        };
+        assert_eq!(damage(&mut rig), (0, 0));
+        let first = rig.disk.iter().position(|byte| *byte != 0).unwrap();
+        let last = rig.disk.iter().rposition(|byte| *byte != 0).unwrap();
+        let outcomes = BTreeSet::from_iter((first..=last).step_by(7).map(|at| {
+            rig.disk[at] ^= 0x41;
+            let outcome = damage(&mut rig);
+            rig.disk[at] ^= 0x41;
+            outcome
+        }));
+        // No checksum covers the bytes that align a frame.
+        assert_eq!(Vec::from_iter(outcomes), [(0, 0), (1, 1)]);
+    }
+}
+
+#[test]
+fn what_earlier_generations_have_left_in_a_region_is_no_damage() {
+    let mut rig = Rig::new(small());
+    for number in 0..3000 {
+        rig.offer(&name(number), &value(number, number * 37 % 9000), None, 1).unwrap();
+        rig.settle();
+        if number % 150 == 0 {
+            let mut walk = rig.tier.walk_items();
+            finish(&mut rig, &mut walk, |_, _| {});
+        }
+        if number % 400 == 399 {
+            rig.kill();
+        }
+        assert_eq!(rig.tier.stats().damaged, 0, "after {number} items");
     }
 }
 
