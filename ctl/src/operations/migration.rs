@@ -81,7 +81,8 @@ fn cause(session: &Session<'_>, transfer: &Transfer, reports: &Value) -> String 
         if node.is_down {
             return format!("{} is down", address(node));
         } else if let Some(primary) = node.primary.and_then(|id| session.layout.view.node(id)) {
-            return format!("{} has taken over from {}, so name that node instead", address(primary), address(node));
+            let (new, old) = (address(primary), address(node));
+            return format!("{new} has taken over from {old} (if the command names the old primary, name the new one)");
         }
     }
     let (Some(from), Some(to)) = (from, to) else { return "the layout has changed".to_owned() };
