@@ -51,9 +51,9 @@ pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use disk_fault::DiskFault;
 pub use dispatch::{
-    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome,
-    LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, Queue, RemoteReply, ReplyMerge, Reroute,
-    Round, RoundBuilder, RoundEntry, ScriptState, TaskResult, register, shard_count,
+    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, KeysTurn,
+    LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, Queue, RemoteReply, ReplyMerge,
+    Reroute, Round, RoundBuilder, RoundEntry, ScriptState, TaskResult, register, shard_count,
 };
 pub use interface::spec::Command;
 pub use interface::spec::keys::only_written_key;

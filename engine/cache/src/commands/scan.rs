@@ -102,6 +102,7 @@ pub(crate) fn keys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if scans_ssd(cache) || !cache.shards.holds_all_cores() || cache.shards.len(call.keyspace) > SLICE_KEYS as u64 {
         return Ok(Outcome::Job(Box::new(job)));
     }
+    job.wait_no_longer();
     while job.run(cache, call.client, reply) == JobState::More {}
     Ok(Outcome::Done)
 }

@@ -27,7 +27,7 @@ use crate::dispatch::room::Progress;
 use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::steps::LongCommands;
 use crate::dispatch::tracking_sync::SyncRounds;
-use crate::dispatch::{BlockedClients, Effect, Effects, Pause};
+use crate::dispatch::{BlockedClients, Effect, Effects, KeysTurn, Pause};
 use crate::origins::Flights;
 use crate::persistence::SaveState;
 use crate::pubsub::{Monitors, PubSub, TrackingState};
@@ -121,6 +121,8 @@ pub struct Cache {
     pub transaction_bytes: usize,
     /// The memory that is not data.
     pub accounts: Accounts,
+    /// Which KEYS command may exceed the account of replies. A server gives all its cores the same.
+    pub keys_turn: KeysTurn,
 
     /// Replies are limited by `unread_bytes_max` instead of their client's limit.
     pub lacks_reply_memory: bool,

@@ -121,6 +121,7 @@ impl Cache {
             effects: Effects::default(),
             transaction_bytes: 0,
             accounts: Accounts::default(),
+            keys_turn: Default::default(),
 
             lacks_reply_memory: false,
             is_removal_checked: false,

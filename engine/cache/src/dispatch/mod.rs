@@ -84,7 +84,7 @@ pub use self::gather::{CoreTask, TaskResult};
 pub use self::handlers::{CoreCommand, CoreFamily, Receiver, register, with_owner_flag};
 pub(crate) use self::invalid::LookupError;
 pub use self::job::{AckWait, CursorForm, Event, FILE_POLL_US, Listing, SLICE_KEYS, SaveWait, WaitTarget};
-pub use self::job::{Job, JobState, Reroute};
+pub use self::job::{Job, JobState, KeysTurn, Reroute};
 pub use self::lifecycle::{CacheOptions, shard_count};
 pub use self::load::{LoadOutcome, LoadedItem, PartialValue};
 pub(crate) use self::origin::prefetch::Prefetch;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use cache::sample::SampleSender;
 use cache::successors::Successors;
 use cache::{
-    Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
-    ScriptCache, Territories,
+    Clustering, KeysTurn, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing,
+    SaveState, ScriptCache, Territories,
 };
 use durability::replication::TimedCluster;
 use durability::ssd::Storage;
@@ -62,6 +62,8 @@ pub struct SharedState {
     pub territories: Option<&'static Territories>,
     /// Divides `maxmemory` between the cores.
     pub memory_budget: MemoryBudget,
+    /// Which KEYS command may exceed the account of replies.
+    pub keys_turn: KeysTurn,
     /// Scripts and functions.
     pub script_cache: ScriptCache,
     /// The state of snapshots.
@@ -138,6 +140,7 @@ impl SharedState {
             cpus: cpus.into(),
             http_address: None,
             territories: None,
+            keys_turn: KeysTurn::default(),
             script_cache: ScriptCache::default(),
             saves,
             replica_role,

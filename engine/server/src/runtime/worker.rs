@@ -226,6 +226,7 @@ fn new_cache(
         .map_err(|error| format!("cannot map memory: {error}; raise its limit (ulimit -v), or name fewer --cores"))?;
     cache.use_dictionaries(common.dictionaries.clone());
     (cache.status, cache.advice) = (common.status.clone(), common.advice.clone());
+    cache.keys_turn = common.keys_turn.clone();
     common.samples.iter().for_each(|sender| cache.shards.sampler.connect(sender.clone()));
     cache.predictor = common.successors.clone().map(cache::successors::Predictor::new);
     Ok(cache)

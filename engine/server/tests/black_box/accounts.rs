@@ -616,6 +616,28 @@ fn scripts_with_large_replies_wait_for_each_other() {
 }
 
 #[test]
+fn large_key_listings_take_turns() {
+    const COUNT: usize = 30_000;
+    let server = Server::start(&["--maxmemory", "100mb", "--maxmemory-policy", "noeviction"]);
+    let mut client = server.client();
+    send(&mut client, COUNT, |number| encode(&["SET", &format!("{number:0992}"), "v"]));
+    let reply_bytes = format!("*{COUNT}\r\n").len() + COUNT * 1000;
+    let mut readers = Vec::from_iter((0..6).map(|_| flood(&server, "KEYS *\r\nECHO end\r\n".into())));
+    while !readers.is_empty() {
+        let has_reply = |reader: &UnixStream| rustix::io::ioctl_fionread(reader).unwrap() > 0;
+        wait_until("a reply is complete", || {
+            assert!(sample(&mut client, Account::Replies)[1] < 2 * reply_bytes);
+            assert_eq!(query::<Vec<String>>(&mut client, "KEYS *12345").len(), 1);
+            readers.iter().any(has_reply)
+        });
+        let mut reader = readers.swap_remove(readers.iter().position(has_reply).unwrap());
+        let mut reply = vec![0; reply_bytes + 9];
+        reader.read_exact(&mut reply).unwrap();
+        assert!(reply.starts_with(b"*30000\r\n") && reply.ends_with(b"\r\n$3\r\nend\r\n"));
+    }
+}
+
+#[test]
 fn long_replies_that_need_memory_to_begin_wait_for_each_other() {
     let server = Server::start(&["--maxmemory", "80mb", "--threads", "1"]);
     let mut client = server.client();

@@ -8,6 +8,7 @@ use keyspace::{CoreSet, SSD_CURSOR, SsdScan};
 use protocol::Reply;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::keys_turn::KeysRequest;
 use super::listing::{Found, Listing};
 use super::ssd_scan::{Goal, SsdKeyScan};
 use super::{JobState, SLICE_KEYS};
@@ -36,12 +37,20 @@ pub(super) struct KeyScan {
     seen: Option<Seen>,
     /// The slice that another core is scanning.
     pub remote_slice: Option<Gather>,
+    /// `None` if it never waits for memory.
+    pub request: Option<Box<KeysRequest>>,
 }
 
 impl KeyScan {
     pub fn new(keyspace: Keyspace, pattern: &[u8], scans_ssd: bool) -> KeyScan {
         let seen = scans_ssd.then(|| Seen(vec![HashSet::new(); Seen::SETS]));
         KeyScan { keyspace, pattern: pattern.to_vec(), seen, ..KeyScan::default() }
+    }
+
+    /// Starts a KEYS command, or starts it again.
+    pub fn of(request: Box<KeysRequest>) -> KeyScan {
+        let scan = KeyScan::new(request.keyspace, &request.pattern, request.scans_ssd);
+        KeyScan { request: Some(request), ..scan }
     }
 
     /// Scans the next slice, locally or on the core that owns it.
@@ -84,7 +93,9 @@ impl KeyScan {
             let is_new = move |key: &[u8], _| {
                 glob::matches(&pattern, key, Case::Sensitive) && (!is_array || seen.insert(xxh3_128(key)))
             };
-            return Err(Box::new(SsdKeyScan::new(keyspace, scan, Box::new(is_new), Goal::All, found)));
+            let mut rest = Box::new(SsdKeyScan::new(keyspace, scan, Box::new(is_new), Goal::All, found));
+            rest.request = self.request.take();
+            return Err(rest);
         }
         self.found.write(reply);
         Ok(JobState::Done)

@@ -7,6 +7,7 @@
 //! As with SCAN, concurrent changes may or may not be seen. Keys that exist throughout are always found.
 
 mod key_scan;
+mod keys_turn;
 mod listing;
 mod long;
 mod run;
@@ -21,6 +22,8 @@ use keyspace::{CoreId, CoreSet, SsdScan};
 use protocol::{Reply, Request};
 
 use self::key_scan::KeyScan;
+use self::keys_turn::KeysRequest;
+pub use self::keys_turn::KeysTurn;
 pub use self::listing::CursorForm;
 use self::listing::Found;
 pub use self::listing::Listing;
@@ -188,7 +191,7 @@ impl From<Kind> for Job {
 impl Job {
     /// Lists the keys of `keyspace` that match `pattern`.
     pub(crate) fn keys(keyspace: Keyspace, pattern: &[u8], scans_ssd: bool) -> Job {
-        Kind::Keys(KeyScan::new(keyspace, pattern, scans_ssd)).into()
+        Kind::Keys(KeyScan::of(Box::new(KeysRequest::new(keyspace, pattern, scans_ssd)))).into()
     }
 
     /// Lists the items of memcached clients.
@@ -361,10 +364,12 @@ impl Job {
         self.wait
     }
 
-    /// Makes the job time out the next time it runs.
+    /// Makes the job time out the next time it runs, and not wait for memory.
     pub(crate) fn wait_no_longer(&mut self) {
         if let Kind::Event(event) = &mut self.kind {
             event.wait_no_longer();
+        } else if let Kind::Keys(scan) = &mut self.kind {
+            scan.request = None;
         }
     }
 
@@ -390,7 +395,7 @@ impl Job {
     pub fn held_bytes(&self) -> usize {
         size_of::<Job>()
             + match &self.kind {
-                Kind::Keys(scan) => scan.found.bytes + scan.pattern.capacity(),
+                Kind::Keys(scan) => scan.found.bytes + 2 * scan.pattern.capacity(),
                 Kind::SsdKeys(scan) => scan.found_bytes,
                 Kind::Postponed(_, request)
                 | Kind::Long(_, request)

@@ -4,6 +4,8 @@ use interface::CommandError;
 use keyspace::CoreSet;
 use protocol::{Reply, Request};
 
+use super::key_scan::KeyScan;
+use super::ssd_scan::SsdKeyScan;
 use super::{FILE_POLL_US, Job, JobState, Kind, Reroute};
 use crate::dispatch::fetch::Fetch;
 use crate::dispatch::origin::prefetch;
@@ -69,6 +71,9 @@ impl Job {
 
     fn advance(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         self.widen_after_shard_moves(cache);
+        if let Some(wait) = self.await_keys_turn(cache) {
+            return JobState::Waits(wait);
+        }
         match &mut self.kind {
             Kind::Keys(scan) => scan.run(cache, reply).unwrap_or_else(|rest| {
                 self.kind = Kind::SsdKeys(*rest);
@@ -113,6 +118,20 @@ impl Job {
             }
             Kind::PendingExec(pending_exec) => pending_exec.poll(cache, client, reply),
         }
+    }
+
+    /// Makes a KEYS command that must wait for memory drop what it has found.
+    fn await_keys_turn(&mut self, cache: &Cache) -> Option<Wait> {
+        let (found_bytes, request) = match &mut self.kind {
+            Kind::Keys(KeyScan { remote_slice: None, found, request, .. }) => (found.bytes, request),
+            Kind::SsdKeys(SsdKeyScan { remote_slice: None, found_bytes, request, .. }) => (*found_bytes, request),
+            _ => return None,
+        };
+        let wait = request.as_mut()?.wait(cache, found_bytes)?;
+        if let Some(request) = request.take_if(|_| found_bytes > 0) {
+            self.kind = Kind::Keys(KeyScan::of(request));
+        }
+        Some(wait)
     }
 
     /// Ends the job, or continues it as the job in the outcome of a step that routes no request.

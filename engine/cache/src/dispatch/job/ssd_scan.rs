@@ -8,6 +8,7 @@ use keyspace::{CoreSet, SsdScan, SsdScanState, Type};
 use protocol::Reply;
 
 use super::JobState;
+use super::keys_turn::KeysRequest;
 use super::listing::{CursorForm, Found, Listing};
 use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Gather, fetch};
@@ -100,6 +101,8 @@ pub(super) struct SsdKeyScan {
     /// The size of the reply so far.
     pub found_bytes: usize,
     pub is_streamed: bool,
+    /// `None` if it never waits for memory.
+    pub request: Option<Box<KeysRequest>>,
 }
 
 impl std::fmt::Debug for SsdKeyScan {
@@ -113,7 +116,7 @@ impl SsdKeyScan {
     pub fn new(keyspace: Keyspace, scan: SsdScan, filter: KeyFilter, goal: Goal, found: Found) -> SsdKeyScan {
         let (found_bytes, is_streamed) = (found.bytes, found.listing != Listing::Array);
         let progress = Arc::new(Mutex::new(Progress { keyspace, scan, filter, goal, found }));
-        SsdKeyScan { progress, remote_slice: None, waiting: None, found_bytes, is_streamed }
+        SsdKeyScan { progress, remote_slice: None, waiting: None, found_bytes, is_streamed, request: None }
     }
 
     /// Scans the next slice, or writes the reply.
