@@ -638,6 +638,16 @@ fn large_key_listings_take_turns() {
 }
 
 #[test]
+fn key_listings_that_cannot_wait_are_refused_once_unread_replies_are_far_too_many() {
+    let server = Server::start(&["--maxmemory", "100mb", "--maxmemory-policy", "noeviction"]);
+    let mut client = server.client();
+    send(&mut client, 20_000, |number| encode(&["SET", &format!("{number:0992}"), "v"]));
+    let readers = [(); 30].map(|()| flood(&server, "MULTI\r\nKEYS *\r\nEXEC\r\n".into()));
+    wait_until("one is refused", || query::<String>(&mut client, "INFO errorstats").contains("TRYAGAIN"));
+    readers.iter().for_each(|reader| _ = reader.shutdown(Shutdown::Both));
+}
+
+#[test]
 fn long_replies_that_need_memory_to_begin_wait_for_each_other() {
     let server = Server::start(&["--maxmemory", "80mb", "--threads", "1"]);
     let mut client = server.client();

@@ -1,7 +1,9 @@
 //! KEYS as a job: it scans the keyspace in slices, each on the core that owns it.
 
 use hashbrown::HashSet;
+use interface::CommandError;
 use interface::spec::Command;
+use interface::steps::LARGE_REPLY_BYTES;
 use interface::text::glob::{self, Case};
 use item::Keyspace;
 use keyspace::{CoreSet, SSD_CURSOR, SsdScan};
@@ -85,6 +87,10 @@ impl KeyScan {
         }
         self.cursor = next;
         self.found.stream(reply);
+        if self.request.is_none() && cache.lacks_reply_memory && self.found.bytes > LARGE_REPLY_BYTES {
+            cache.reply_error(&CommandError::NO_ROOM_FOR_REPLY, reply);
+            return Ok(JobState::Done);
+        }
         if next != 0 && !self.found.is_full() {
             return Ok(JobState::More);
         }
