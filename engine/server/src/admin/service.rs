@@ -147,11 +147,11 @@ impl Service {
             );
         }
         if !stats.is_ready {
-            return outage(
-                "no-contact",
-                Probe::Ready,
-                "this node is drained, or has no contact with its cluster or its primary",
-            );
+            let text = match stats.awaited {
+                Some(_) => "this shard waits for a replica that may have newer data",
+                None => "this node is drained, or has no contact with its cluster or its primary",
+            };
+            return outage("no-contact", Probe::Ready, text);
         }
         (!stats.has_settled).then_some(())?;
         outage("settling", Probe::Ready, "the cluster has not reached its layout since this node started")
