@@ -66,7 +66,9 @@ pub struct Summary {
 struct NoViewStore;
 
 impl ViewStore for NoViewStore {
-    fn save(&self, _: Arc<ClusterState>, _: bool) {}
+    fn save(&self, _: Arc<ClusterState>, _: bool) -> bool {
+        true
+    }
 
     fn finish(&self) -> bool {
         true

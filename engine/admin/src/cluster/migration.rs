@@ -334,7 +334,7 @@ pub(crate) fn expect_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply
     if slots.iter().any(|slot| cluster_state.owns(*slot)) {
         return Err(CommandError::text("ERR this node already owns one of these slots"));
     }
-    views::expect_slots(cache, call.client, session, slots);
+    views::expect_slots(cache, call.client, session, slots)?;
     reply.ok();
     Ok(())
 }

@@ -17,7 +17,9 @@ pub use self::state::{ClusterState, ClusterStats, Clustering, RaftFault, ViewSto
 pub struct NoPersistence;
 
 impl ViewStore for NoPersistence {
-    fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) {}
+    fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) -> bool {
+        true
+    }
 
     fn finish(&self) -> bool {
         true

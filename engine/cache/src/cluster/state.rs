@@ -24,8 +24,9 @@ const RELEASED_MAX: usize = 1024;
 /// Persists the cluster view.
 pub trait ViewStore: Send + Sync {
     /// Saves the view for the next start, and logs any failure. `is_urgent`: this node has gained slots or begun to
-    /// import some, so a start with the previous view would delete their keys.
-    fn save(&self, cluster_state: Arc<ClusterState>, is_urgent: bool);
+    /// import some, so a start with the previous view would delete their keys. False if that is so, and the save has
+    /// failed. A failed save is retried.
+    fn save(&self, cluster_state: Arc<ClusterState>, is_urgent: bool) -> bool;
 
     /// Waits until the last save has completed. False if that has failed.
     fn finish(&self) -> bool;

@@ -191,7 +191,10 @@ pub fn hold_slots(cache: &mut Cache, slots: Vec<u16>) -> Result<(), CommandError
 }
 
 /// Prepares to import `slots` from a client; an empty list cancels the import. Requires all shards.
-pub fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64, slots: Vec<u16>) {
+///
+/// # Errors
+/// The import is not on disk, so a restart would delete its keys.
+pub fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64, slots: Vec<u16>) -> Result<(), CommandError> {
     cache.shards.remove_slots(&slots);
     let (client, mut cancelled) = (cache.clients.get(client).id(), Vec::new());
     let has_begun = !slots.is_empty();
@@ -202,11 +205,11 @@ pub fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64, slots:
         cluster_state.expected.extend(has_begun.then_some(IncomingSlots { session, client, slots }));
         cancelled.retain(|slot| cluster_state.is_foreign(*slot) && cluster_state.expected(*slot).is_none());
     });
-    if let Some(clustering) = cache.cluster.clustering() {
-        clustering.view_store().save(clustering.cluster_state(), has_begun);
-    }
+    let is_saved = cache.cluster.clustering().is_none_or(|it| it.view_store().save(it.cluster_state(), has_begun));
     // The keys in memory are swept in the background.
     cache.shards.drop_slots_on_ssd(&cancelled);
+    let text = "MISCONF the target cannot write its cluster-config-file; its log says why";
+    if is_saved { Ok(()) } else { Err(CommandError::text(text)) }
 }
 
 /// Replies OK once this node has no slots, or with an error if its migrations have ended without that. They were
@@ -292,13 +295,16 @@ fn remove_stale(cache: &mut Cache, before: &ClusterState, next: &ClusterState, g
     let bare = gained.iter().copied().filter(|slot| !has_arrived(*slot));
     // A node that was alone keeps the keys that it has loaded from its files.
     let is_new = before.view.nodes().len() == 1 || before.view.assigned_slots() == 0;
-    let (mut new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
+    let (mut new, mut stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
     // An AOF of this shard has also restored the items on the SSD, so they are as current as those keys.
     let position = cache.cluster.clustering().map(|it| it.copy().position).unwrap_or_default();
     let is_own = position.term > 0 && position.shard == Position::shard_of(next.myself().shard_id());
     if is_own && cache.settings.appendonly {
         new.clear();
     }
+    // The saved view lacks this node's time as a replica. As after any promotion, its position vouches for its keys.
+    let promotion = next.view.failovers.recent.iter().rfind(|it| is_own && it.successor == next.own);
+    stale.retain(|slot| promotion.is_none_or(|it| it.epoch != next.view.owned_since(*slot)));
     let lost = before.slots().filter(|slot| !next.owns(*slot));
     let (moved, dropped): (Vec<u16>, Vec<u16>) = lost.partition(|slot| next.is_foreign(*slot));
     report_stale(cache, &stale, &new);

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,6 +177,11 @@ impl Cluster {
     /// The server that last ran on a node.
     pub fn server(&self, node: usize) -> Server {
         self.members[node].server()
+    }
+
+    /// A node's `dir`.
+    pub fn directory(&self, node: usize) -> &Path {
+        &self.members[node].directory
     }
 
     /// The shortest `cluster-node-timeout` of any node.

@@ -8,6 +8,7 @@ mod episodes;
 mod failures;
 mod full_syncs;
 mod members;
+mod nodes_file;
 mod recovery;
 mod resets;
 mod scaling;

@@ -2,7 +2,9 @@
 //!
 //! Invariants
 //! - The file is replaced atomically: a temporary file is written, synced and renamed.
-//! - It holds the view that this node has applied, or one a moment older. The Raft log is a separate file.
+//! - It holds the view that this node has applied, or one a moment older. A failed write is retried until it succeeds.
+//!
+//! The Raft log is a separate file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -22,6 +24,8 @@ use crate::cluster::raft_log;
 
 /// How long a write is delayed, so that several views in quick succession cause only one write.
 const WRITE_DELAY: Duration = Duration::from_millis(100);
+/// How much later a failed write is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(400);
 
 struct NodesFile {
     environment: Environment,
@@ -29,6 +33,8 @@ struct NodesFile {
     /// The client port, by which this server finds its own line.
     port: u16,
     announced: Option<IpAddr>,
+    /// The last write has failed.
+    has_failed: bool,
 }
 
 /// What a cluster node has found on its disk, besides its view.
@@ -49,7 +55,8 @@ pub fn open(environment: Environment, settings: &Settings) -> Result<Option<(Clu
         return Ok(None);
     }
     let path = settings.dir.join(&settings.cluster_config_file);
-    let file = NodesFile { environment, path, port: settings.client_port(), announced: settings.cluster_announce_ip };
+    let (port, announced) = (settings.client_port(), settings.cluster_announce_ip);
+    let file = NodesFile { environment, path, port, announced, has_failed: false };
     let (saved, is_complete) = file.read()?.unzip();
     let (store, logged_id) = raft_log::open(environment, settings)?;
     // Raft delivers the view again, so only the node's ID has to be restored.
@@ -63,8 +70,7 @@ pub fn open(environment: Environment, settings: &Settings) -> Result<Option<(Clu
         state = without_other_nodes(&state)?;
     }
     state.view = Arc::new(with_current_address(&state, settings)?);
-    let hint = "set dir to a directory that this process can write to";
-    file.write(&state).map_err(|error| format!("cannot write {}: {error}; {hint}", file.path.display()))?;
+    file.write(&state).map_err(|error| file.describe_failure(&error))?;
     let writer =
         Writer { environment, file: Arc::new(Mutex::new(file)), pending: Arc::default(), has_aof: settings.appendonly };
     let clustering = Clustering::new(Box::new(writer.clone()), state);
@@ -154,6 +160,14 @@ impl NodesFile {
         fs::rename(&temporary, &self.path)?;
         sync_parent(&self.path)
     }
+
+    fn describe_failure(&self, error: &io::Error) -> String {
+        let hint = match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free space on its disk",
+            _ => "set dir to a directory that this process can write to",
+        };
+        format!("cannot write {}: {error}; {hint}", self.path.display())
+    }
 }
 
 /// Writes the file in the background, because all cores are stopped while a view is applied.
@@ -175,26 +189,35 @@ impl Writer {
             self.environment.until(|| self.pending.lock().is_ok_and(|pending| pending.is_some())).await;
             tokio::time::sleep(WRITE_DELAY).await;
             let writer = self.clone();
-            self.environment.run_job(move || writer.finish()).await;
+            if !self.environment.run_job(move || writer.finish()).await {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
         }
     }
 }
 
 impl ViewStore for Writer {
-    fn save(&self, state: Arc<ClusterState>, is_urgent: bool) {
+    fn save(&self, state: Arc<ClusterState>, is_urgent: bool) -> bool {
         *self.pending.lock().expect("the lock is not poisoned") = Some(state);
         self.environment.notify();
-        if is_urgent && self.has_aof {
-            self.finish();
-        }
+        !(is_urgent && self.has_aof) || self.finish()
     }
 
     fn finish(&self) -> bool {
-        let file = self.environment.lock(&self.file);
-        let state = self.pending.lock().expect("the lock is not poisoned").take();
-        let Some(Err(error)) = state.map(|state| file.write(&state)) else { return true };
-        tracing::error!("cannot write {}: {error}; check the free space and permissions of dir", file.path.display());
-        false
+        let (mut file, pending) =
+            (self.environment.lock(&self.file), || self.pending.lock().expect("the lock is not poisoned"));
+        let Some(state) = pending().take() else { return true };
+        let outcome = file.write(&state);
+        match (std::mem::replace(&mut file.has_failed, outcome.is_err()), &outcome) {
+            (false, Err(error)) => tracing::error!("{}", file.describe_failure(error)),
+            (true, Ok(())) => tracing::info!("{} can be written again", file.path.display()),
+            (false, Ok(())) | (true, Err(_)) => {}
+        }
+        if outcome.is_err() {
+            pending().get_or_insert(state);
+            self.environment.notify();
+        }
+        outcome.is_ok()
     }
 }
 
