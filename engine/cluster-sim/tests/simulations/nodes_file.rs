@@ -4,10 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use cluster_sim::chaos::{Cluster, Kind, Settings};
-use cluster_sim::kernel::sleep;
 use redis::Value;
 
-use crate::episodes::{ms, one_shard, pass};
+use crate::episodes::{one_shard, pass};
 use crate::members::simulated;
 
 const FAILOVER: Kind = Kind::Command("CLUSTER FAILOVER");
@@ -61,7 +60,7 @@ fn a_migration_waits_until_its_target_can_write_the_file() {
         let id = cluster.server(target).state().unwrap().clustering.as_ref().unwrap().cluster_state().own;
         let obstacle = obstruct(&cluster, target);
         cluster.server(source).client().send(&["SET b v", &format!("PINION MOVE-SLOTS {id} {slot} {slot}")]);
-        sleep(ms(2000));
+        cluster.server(source).log_line("the target cannot write its cluster-config-file");
         assert_eq!(cluster.survey().shards[0][0], source);
         fs::remove_dir(obstacle).unwrap();
         cluster.server(source).log_line("migrated 1 slots");
