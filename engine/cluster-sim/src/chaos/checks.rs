@@ -18,6 +18,8 @@ const FAILOVER_LEASES: u32 = 5;
 const STALL_LEASES: u32 = 3;
 /// A primary acknowledges writes for at most this many leases after its last write that reaches a healthy replica.
 const UNREPLICATED_LEASES: u32 = 3;
+/// The default of `shutdown-timeout`.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What can be violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,11 +201,20 @@ impl Episode<'_> {
             _ if self.faults.iter().any(|it| it.kind.ends_process()) => FAILOVER_LEASES,
             _ => STALL_LEASES,
         };
-        let outage_max = self.cluster.settings.lease * (earlier_leases + FAILOVER_LEASES) + delay.sum();
+        let outage_max =
+            self.cluster.settings.lease * (earlier_leases + FAILOVER_LEASES) + delay.sum() + self.shutdown_pause();
         let is_late = outage > outage_max && !shard[1..].iter().all(is_barred);
         let has_loaded = self.history.refusals.iter().any(|it| it.1 == shard[0] && it.2.contains("oading"));
         let text = format!("no write for {outage:?}{}", if has_loaded { ", with a loading primary" } else { "" });
         is_late.then(|| self.finding(Property::ReplacesFailedPrimary, shard[0], text))
+    }
+
+    /// How long a primary that shuts down pauses writes for replicas that it cannot reach, as Redis does.
+    fn shutdown_pause(&self) -> Duration {
+        let Some(restart) = self.faults.iter().find(|it| it.kind == Kind::Restart) else { return Duration::ZERO };
+        let is_cut = |it: &&Fault| matches!(it.kind, Kind::Network(LinkFault::Cut, _)) && it.after <= restart.after;
+        let healed = self.faults.iter().filter(is_cut).map(|it| it.after + it.lasts).max().unwrap_or_default();
+        healed.saturating_sub(restart.after).min(SHUTDOWN_TIMEOUT)
     }
 
     fn check_data(&self, tag: usize, writes: &[&Write]) -> Vec<Finding> {
