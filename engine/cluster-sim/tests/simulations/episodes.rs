@@ -443,6 +443,18 @@ fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
 }
 
 #[test]
+fn a_node_that_returns_just_as_it_is_forgotten_stays_or_joins_again() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { sync_time: ms(100), ..Settings::default() });
+        for lasts in [16_100, 16_200, 16_300, 16_600] {
+            let spare = cluster.survey().shards.iter().find(|shard| shard.len() > 2).unwrap()[2];
+            pass(&cluster, &[(spare, Kind::Stall(""), 0, lasts)]);
+        }
+        assert!((0..5).any(|node| cluster.server(node).log().contains("the cluster has forgotten this node")));
+    });
+}
+
+#[test]
 fn a_node_that_a_leader_with_a_shorter_timeout_forgets_joins_again() {
     simulated(|| {
         let cluster = Cluster::form(Settings { lease: ms(15_000), ..Settings::default() });

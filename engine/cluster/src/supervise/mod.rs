@@ -338,6 +338,12 @@ impl Supervisor {
         !self.has_caught_up(now) && view.nodes().iter().any(is_due)
     }
 
+    /// True if a node is marked as down, and has not reported since.
+    pub fn is_dead(&self, view: &View, id: NodeId, now: Duration) -> bool {
+        let is_silent = self.has_caught_up(now) && self.silence(id, now) >= self.timing.suspect_after();
+        is_silent && view.node(id).is_some_and(|node| node.is_down)
+    }
+
     /// False if this leader was itself paused or partitioned and has yet to catch up on reports.
     fn has_caught_up(&self, now: Duration) -> bool {
         let (since, until) = self.connected_period;

@@ -130,10 +130,15 @@ impl Member {
         Ok(wire::ReportReply { users: Some(users), ..grant })
     }
 
-    /// The change that the supervisor asks for, or else one that records the parameters.
+    /// The change that the supervisor asks for, or else one that forgets a dead node or records the parameters. A node
+    /// that is forgotten after it has been marked as back would take that for an operator's decision, and stay out.
     fn next_change(&self, rules: &Supervisor, view: &View) -> Option<Change> {
         let now = self.0.began.elapsed();
-        rules.decide(view, now).or_else(|| {
+        let forget_dead = || {
+            let node = lock(&self.0.dead_node).take().filter(|node| rules.is_dead(view, *node, now))?;
+            Some(Change::Forget { node })
+        };
+        rules.decide(view, now).or_else(forget_dead).or_else(|| {
             let Parameters { cluster_id, lease_ms } = view.parameters;
             let is_disputed = self.0.must_record.swap(false, Ordering::Relaxed) && lease_ms > 0;
             let lease_ms = rules.lease_to_record(view, now).or(is_disputed.then_some(lease_ms))?;
@@ -154,7 +159,7 @@ impl Member {
             self.next_round(self.timing().report_every() / checks_per_report).await;
             let Some(current) = self.current() else { continue };
             if current.raft.metrics().borrow_watched().state != ServerState::Leader {
-                (*lock(&self.0.supervisor), withheld_since) = (None, None);
+                (*lock(&self.0.supervisor), *lock(&self.0.dead_node), withheld_since) = (None, None, None);
                 continue;
             }
             let view = Arc::clone(&current.views.borrow());

@@ -184,6 +184,8 @@ pub enum Order {
     RotateSecret(oneshot::Sender<Result<(), String>>),
     /// Forgets a node, and replaces the secret that it knows.
     LockOut(NodeId),
+    /// Forgets a dead node, if this node leads and the other has not reported again by then.
+    ForgetDead(NodeId),
     /// Joins the cluster of another node.
     Join {
         /// An address of that node.
@@ -246,6 +248,8 @@ struct Inner {
     supervisor: Mutex<Option<(u64, Supervisor)>>,
     /// On the leader: a node disagrees about the parameters or shard IDs.
     must_record: AtomicBool,
+    /// On the leader: the node of the last `Order::ForgetDead`.
+    dead_node: Mutex<Option<NodeId>>,
     suspension: Mutex<leading::Suspension>,
     /// The route to the leader. Reports choose it, and the other requests follow them.
     route: Mutex<Route>,
@@ -311,6 +315,7 @@ impl Member {
             lifecycle: tokio::sync::Mutex::default(),
             supervisor: Mutex::default(),
             must_record: AtomicBool::new(false),
+            dead_node: Mutex::default(),
             route: Mutex::default(),
             leased_until: Mutex::default(),
             stretch: Mutex::new(1),
@@ -413,6 +418,10 @@ impl Member {
                     Ok(())
                 }
                 Order::LockOut(node) => self.lock_out(node).await,
+                Order::ForgetDead(node) => {
+                    *lock(&self.0.dead_node) = Some(node);
+                    Ok(())
+                }
                 Order::Reset => self.reset().await,
                 Order::Recover => self.recover().await,
                 Order::Resign(_done) => self.prepare_stop().await,

@@ -92,7 +92,10 @@ impl Repairer {
         };
         if let Some(repair) = repair.filter(is_due).filter(|_| proposer.is_some_and(|(_, id)| id == state.own)) {
             tracing::info!("repairing the cluster's layout: {}", repair.summary);
-            let _ = self.orders.send(Order::Change(repair.change));
+            let _ = self.orders.send(match repair.change {
+                Change::Forget { node } if stats.leader == Some(state.own) => Order::ForgetDead(node),
+                change => Order::Change(change),
+            });
             self.next_check_at = now + RETRY_DELAY;
         }
     }
