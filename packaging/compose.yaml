@@ -3,7 +3,7 @@
 #   PASSWORD=... docker compose up --detach
 
 x-node: &node
-  image: localhost/pinion:0.3.0
+  image: localhost/pinion:0.4.0
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped
