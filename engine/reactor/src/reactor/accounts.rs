@@ -83,7 +83,14 @@ impl Core {
             return 0;
         }
         let obtainable_bytes = self.cache.shards.memory().obtainable_bytes() / SPARES_DIVISOR;
-        (self.cache.accounts.bounds[Account::Spares].min(obtainable_bytes) / self.mesh.core_count() as u64) as usize
+        // An AOF rewrite or a full sync fills two accounts at once, which displaces enough keys.
+        let accounts = &self.cache.accounts;
+        let yielded_bytes = match accounts.total(Account::Snapshot) {
+            0 => 0,
+            bytes => bytes + accounts.total(Account::Replication),
+        };
+        let bound = accounts.bounds[Account::Spares].saturating_sub(yielded_bytes);
+        (bound.min(obtainable_bytes) / self.mesh.core_count() as u64) as usize
     }
 
     /// Counts this core's accounts, and charges them against the limit.
