@@ -309,6 +309,25 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
     exchange(&mut stream, b"PING\r\nSET k v\r\n", b"+PONG\r\n+OK\r\n");
 }
 
+/// A request of many arguments looks small at first, and keeps what it has received while it waits.
+#[test]
+fn many_requests_of_many_arguments_share_that_bound() {
+    for value_bytes in [8000, 200_000] {
+        let server = Server::start(&["--maxmemory", "256mb"]);
+        let pair = format!("$1\r\nk\r\n${value_bytes}\r\n{}\r\n", "v".repeat(value_bytes));
+        let count = 6_000_000 / value_bytes;
+        let request = format!("*{}\r\n$4\r\nMSET\r\n{}", 2 * count + 1, pair.repeat(count));
+        let (mut clients, before) = ([(); 100].map(|()| server.connect()), server.status_bytes("VmRSS:"));
+        std::thread::scope(|scope| {
+            for client in &mut clients {
+                scope.spawn(|| exchange(client, request.as_bytes(), b"+OK\r\n"));
+            }
+        });
+        let grown = peak_bytes(&server) - before;
+        assert!(grown < 96 << 20, "grew by {grown} bytes for values of {value_bytes}");
+    }
+}
+
 /// An overwritten value must stay charged for as long as unsent replies refer to it. Their readers pay for that.
 #[test]
 fn values_held_only_by_slow_readers_count_towards_maxmemory() {

@@ -10,7 +10,7 @@
 //!   it is that of a backup. A scan finds those among the `MovedKeys`.
 //! - The large values of all walks share a limit. A walk waits for room before it reads the first chunk.
 //! - A walk of current items first waits for the items that were in the queue.
-//! - A corrupt frame costs a walk no other item.
+//! - A corrupt frame costs a walk no other item, unless it is a chunk whose length is corrupt.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

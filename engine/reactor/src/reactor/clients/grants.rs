@@ -6,8 +6,10 @@
 //!   otherwise                                    --> waits in this core's queue
 //! ```
 //!
-//! Invariant: some request can always finish. The one without a bound waits for no other, and `stalls` closes its
-//! client if that stops sending.
+//! Invariants
+//! - Some request can always finish. The one without a bound waits for no other, and `stalls` closes its client if that
+//!   stops sending.
+//! - Beyond `SMALL_BYTES` each, the first parts of waiting requests take a bounded amount, however many there are.
 
 use std::collections::VecDeque;
 
@@ -23,7 +25,7 @@ use crate::reactor::cores::loads::Loads;
 pub const EXEMPT_BYTES: usize = 4096;
 /// One up to this size is always small.
 pub const SMALL_BYTES: usize = 64 * 1024;
-/// So is one up to the bound divided by this. Small ones do not queue behind larger ones, and together may exceed the
+/// So is one up to the bound divided by this. Small ones need not queue behind larger ones, and together may exceed the
 /// bound by as much.
 const SMALL_DIVISOR: u64 = 4;
 /// A value with this many bytes missing is received only once keys have been evicted for it.
@@ -33,12 +35,12 @@ const EVICTION_US_MAX: u64 = 100_000;
 const EVICTION_POLL_US: u64 = 1_000;
 /// The longest wait for evicted values to reach the SSD, in microseconds. The tier drops them after that time.
 const UNWRITTEN_US_MAX: u64 = 10_000_000;
+
 /// A core's connections that wait for memory. Entries may be outdated.
 #[derive(Debug, Default)]
 pub struct Grants {
     /// The large requests and the small ones, each in order of arrival.
     queues: [VecDeque<Token>; 2],
-
     /// The request without a bound has ended, and this core had so many bytes left to return to the kernel.
     unreturned_bytes: Option<usize>,
 }
@@ -77,12 +79,15 @@ pub fn must_wait(core: &mut Core, index: u32) -> bool {
     let is_small = is_small(core, need);
     let Some(connection) = core.connections.at(index) else { return false };
     let (token, grant) = (connection.token(), connection.grant);
+    // A request of many arguments may turn out to be large, so it takes its turn among the large ones.
+    let queue = usize::from(is_small && (need <= SMALL_BYTES || connection.assembler.promised() > 0));
     if grant == Grant::Unneeded {
         connection.asked_us = now_us;
     }
     let is_granted = match grant {
         Grant::Waiting => return true,
-        Grant::UpTo(bytes) if need <= bytes => true,
+        // A few options may follow the value for which it was granted.
+        Grant::UpTo(bytes) if need <= bytes + EXEMPT_BYTES => true,
         Grant::Unbounded => {
             core.mesh.loads.set_unbounded(need);
             true
@@ -91,7 +96,7 @@ pub fn must_wait(core: &mut Core, index: u32) -> bool {
     };
     if !is_granted {
         set_grant(core, index, Grant::Waiting);
-        core.grants.queues[usize::from(is_small)].push_back(token);
+        core.grants.queues[queue].push_back(token);
         core.counters.request_waits += 1;
         return true;
     }
@@ -172,7 +177,13 @@ fn try_grant(core: &mut Core, index: u32) -> bool {
     let bound = accounts.bounds[Account::Requests];
     // The first parts of waiting requests are freed only by letting them finish, so they must not prevent that.
     let waiting = (core.buffers.waiting_bytes - connection.waiting_bytes) as u64 + core.pressure.others_waiting_bytes;
-    let allowed = bound.saturating_add(if is_small { bound / SMALL_DIVISOR + waiting } else { 0 });
+    // But a request may become one of them, and then holds what it has been granted.
+    let ignored = match promised {
+        _ if need <= SMALL_BYTES => waiting,
+        0 => 0,
+        _ => waiting.min(bound),
+    };
+    let allowed = bound.saturating_add(if is_small { (bound / SMALL_DIVISOR).saturating_add(ignored) } else { 0 });
     let grant = if held + promised as u64 <= allowed {
         Grant::UpTo(need)
     } else if core.mesh.loads.begin_unbounded(need) {
