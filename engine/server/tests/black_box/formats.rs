@@ -1,7 +1,8 @@
 //! File formats: files of released versions still load, and a newer format is refused with its version in the error.
 //!
 //! The files in `fixtures/VERSION` were written by that release and must never be regenerated. All encrypted files use
-//! `0.1/save.keys`. `0.2/testdata` is a bucket with backups, hot key lists and an origin's object.
+//! `0.1/save.keys`. `0.2/testdata` is a bucket with backups, hot key lists and an origin's object. `0.3/bucket` has
+//! the backup of a compressed SSD tier, and `0.3/node` is the directory of a cluster node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -63,7 +64,7 @@ fn check_data(server: &Server, client: &mut Connection) {
 
 #[test]
 fn released_snapshots_load() {
-    for name in ["0.1/dump.rdb", "0.1/encrypted.rdb", "0.2/dump.rdb", "0.2/encrypted.rdb"] {
+    for name in ["0.1/dump.rdb", "0.1/encrypted.rdb", "0.2/dump.rdb", "0.2/encrypted.rdb", "0.3/dump.rdb"] {
         for flags in [&SAVE[..], &AOF] {
             let dir = with_copy(name, "dump.rdb");
             let (server, mut client) = Server::start_in(dir.path(), &[flags, key_flags(name)].concat());
@@ -74,7 +75,7 @@ fn released_snapshots_load() {
 
 #[test]
 fn released_aofs_load() {
-    for name in ["0.1/appendonlydir", "0.2/appendonlydir", "0.2/encrypted-aof"] {
+    for name in ["0.1/appendonlydir", "0.2/appendonlydir", "0.2/encrypted-aof", "0.3/appendonlydir"] {
         let dir = with_copy(name, "appendonlydir");
         let (server, mut client) = Server::start_in(dir.path(), &[&AOF[..], key_flags(name)].concat());
         check_data(&server, &mut client);
@@ -102,6 +103,39 @@ fn released_cluster_files_load() {
             }
         }
     }
+}
+
+#[test]
+fn released_replication_positions_load() {
+    for (flags, unused) in [(&SAVE[..], Some("appendonlydir")), (&AOF, None)] {
+        let (dir, port) = (with_copy("0.3/node/.", "."), free_port().to_string());
+        unused.into_iter().for_each(|name| fs::remove_dir_all(dir.path().join(name)).unwrap());
+        let cluster = ["--cluster-enabled", "yes", "--cluster-port", &port];
+        let (_server, mut client) = Server::start_in(dir.path(), &[&cluster, flags].concat());
+        wait_for_reply(&mut client, "GET k", |reply| reply.contains("appended"));
+        assert_eq!(run(&mut client, "SAVE"), "ok");
+        // The position is now the end of an earlier term.
+        let snapshot = fs::read(dir.path().join("dump.rdb")).unwrap();
+        assert!(String::from_utf8_lossy(&snapshot).contains("1920943812:131072:0 1920943812:"), "{flags:?}");
+    }
+}
+
+/// Checks the compressed values that 0.3 has left on its SSD tier.
+pub fn check_users(client: &mut Connection) {
+    let rest = r#""roles":["reader","writer"],"theme":"dark","language":"en","active":true"#;
+    for id in 0..40 {
+        let expected = format!(r#"{{"id":{id},"name":"user {id}",{rest}}}"#).repeat(3);
+        assert_eq!(query::<String>(client, &format!("GET user:{id}")), expected);
+    }
+}
+
+#[test]
+fn a_released_backup_of_a_compressed_ssd_tier_loads() {
+    let dir = with_copy("0.3/bucket", "bucket");
+    let url = format!("file://{}/bucket", path_text(dir.path()));
+    let (server, mut client) = Server::start_in(dir.path(), &["--backup-url", &url, "--backup-name", "ssd"]);
+    ctl(&server, "restore --yes").prints(0, "41 keys restored");
+    check_users(&mut client);
 }
 
 #[test]
@@ -160,7 +194,8 @@ fn released_commands_settings_and_metrics_exist() {
     let server = Server::start(&[]);
     let mut client = server.client();
     let commands: Vec<String> = query(&mut client, "COMMAND LIST");
-    for line in include_str!("../fixtures/0.2/names.txt").lines().filter(|line| !line.starts_with('#')) {
+    let releases = [include_str!("../fixtures/0.2/names.txt"), include_str!("../fixtures/0.3/names.txt")];
+    for line in releases.into_iter().flat_map(str::lines).filter(|line| !line.starts_with('#')) {
         let (kind, names) = line.split_once(": ").unwrap();
         for name in names.split(' ') {
             let exists = match kind {

@@ -188,6 +188,15 @@ fn simulate_kill(directory: &Path) {
 }
 
 #[test]
+fn released_dictionaries_decompress_their_items() {
+    for compression in ["yes", "no"] {
+        let directory = restore_dump(include_str!("../fixtures/0.3/ssd_compressed.txt"));
+        let (server, _) = start_with(directory.path(), "warm after a clean stop", &["--compression", compression]);
+        crate::formats::check_users(&mut server.client());
+    }
+}
+
+#[test]
 fn older_formats_are_read_and_upgraded() {
     type Prepare = fn(&Path);
     let endings: [(Prepare, &str); 2] = [(|_| {}, "warm after a clean stop"), (simulate_kill, "warm after a kill")];
