@@ -1,7 +1,10 @@
 //! Pinion as a primary: replicas of Pinion and Redis, chained replication, SYNC and FAILOVER.
 
-use testkit::{RawConnection, RedisServer, Server, exchange, run, wait_for_info, wait_for_reply, wait_until};
+use testkit::{
+    RawConnection, RedisServer, Server, exchange, read_to_close, run, wait_for_info, wait_for_reply, wait_until,
+};
 
+use crate::replica_link::stream_of;
 use crate::snapshots::{fill, read_back};
 
 #[test]
@@ -81,6 +84,23 @@ fn sync_sends_a_length_prefixed_snapshot() {
     assert!(snapshot.starts_with(b"REDIS00") && snapshot.windows(5).any(|bytes| bytes == b"value"));
     run(&mut server.client(), "SET k 2");
     exchange(&mut tool, b"", b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\n2\r\n");
+}
+
+#[test]
+fn a_primary_sends_its_last_writes_before_it_becomes_a_replica() {
+    let server = Server::start(&[]);
+    let (mut client, silent) = (server.connect(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let demotion = format!("SET k last\r\nREPLICAOF 127.0.0.1 {}\r\n", silent.local_addr().unwrap().port());
+    for _ in 0..10 {
+        let mut tool = server.connect();
+        exchange(&mut tool, b"SYNC\r\n", b"");
+        read_snapshot(&mut tool);
+        exchange(&mut client, b"SET k 1\r\n", b"+OK\r\n");
+        exchange(&mut tool, b"", &stream_of("SELECT 0;SET k 1"));
+        exchange(&mut client, demotion.as_bytes(), b"+OK\r\n+OK\r\n");
+        assert_eq!(read_to_close(&mut tool), stream_of("SET k last"));
+        exchange(&mut client, b"REPLICAOF NO ONE\r\n", b"+OK\r\n");
+    }
 }
 
 /// Reads `$LENGTH` and the snapshot, skipping the keep-alive newlines before it.

@@ -401,7 +401,8 @@ impl Propagator {
                 let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
                 self.primary_role.set_final_position(Some((id, end)).filter(|(id, _)| !id.is_empty()));
                 self.live.environment().notify();
-                // The new primary may be one of these replicas.
+                // The new primary may be one of these replicas. They get the last writes that their sockets take.
+                self.serve_replicas();
                 self.disconnect(|_| Some("this server is now a replica".to_owned()));
             }
             ReplicationEvent::Mark(JournalEvent::SsdSent { round, count, of }) => {
