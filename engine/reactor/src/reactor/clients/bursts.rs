@@ -6,6 +6,7 @@
 //! Invariant: a tick settles at least as many of these connections as of others, so their queue cannot keep growing.
 
 use crate::connection::{Connection, State};
+use crate::reactor::clients::grants;
 use crate::reactor::core::Core;
 
 /// How many such connections a tick settles if it has few others.
@@ -28,5 +29,7 @@ pub fn spread(core: &mut Core, has_events: bool) {
 fn may_wait(connection: &Connection, tick: u64) -> bool {
     let is_ending = connection.state != State::Open || connection.peer_ended || connection.close_asap;
     let is_unasked = is_ending || connection.has_messages && !connection.is_awaiting;
-    connection.sent_bytes == 0 || is_unasked && !connection.was_served_in(tick)
+    // Settling is also what stops a client's input when its memory is used up.
+    let is_new = connection.sent_bytes == 0 && connection.received_bytes <= grants::SMALL_BYTES as u64;
+    is_new || is_unasked && !connection.was_served_in(tick)
 }
