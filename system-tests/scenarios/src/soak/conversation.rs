@@ -16,7 +16,7 @@ use harness::template::{Template, Vocabulary};
 
 use super::draw::{DATABASES, Draw, OWN_DATABASES};
 use super::forms::Form;
-use super::judge::{code, judge, refused};
+use super::judge::{code, judge, refused, refused_command};
 use super::ledger::{Ledger, Step};
 use super::model::{Model, Times};
 use super::protocol_client::ProtocolClient;
@@ -551,7 +551,7 @@ impl Conversation {
             }
             Expectation::Fault => judge(&request.args, "", "ERR", value)?,
             _ => match value {
-                Value::Error(text) => refused(ANY_CODE, text)?,
+                Value::Error(text) => refused_command(&request.args, ANY_CODE, text)?,
                 _ => 0,
             },
         };

@@ -8,7 +8,7 @@ use crate::wire::Value;
 /// Checks `value` against a template's reply types and error codes. Returns the number of values verified.
 pub fn judge(args: &[Vec<u8>], replies: &str, codes: &str, value: &Value<'_>) -> Result<u64, String> {
     if let Value::Error(text) = value {
-        return refused(codes, text);
+        return refused_command(args, codes, text);
     }
     for reply in replies.split(' ') {
         let is_right = match (reply, value) {
@@ -36,6 +36,13 @@ pub fn refused(codes: &str, text: &[u8]) -> Result<u64, String> {
         true => Ok(0),
         false => Err(format!("{code} is not an allowed error")),
     }
+}
+
+/// Like `refused`. Commands such as JSON.GET have the texts of Redis's modules, which often lack the code ERR.
+pub fn refused_command(args: &[Vec<u8>], codes: &str, text: &[u8]) -> Result<u64, String> {
+    let is_of_module = args.first().is_some_and(|name| name.contains(&b'.'));
+    let lacks_code = code(text).contains(char::is_lowercase);
+    refused(codes, if is_of_module && lacks_code { b"ERR" } else { text })
 }
 
 /// The code of an error.
@@ -102,6 +109,9 @@ mod tests {
         check("SET k v", "ok", "ERR", &Value::Error(b"NOPERM no"), false);
         check("GET k", "value", "", &Value::Error(b"WRONGTYPE no"), true);
         check("SET k v", "ok", "", &Value::Error(b"OOM no"), true);
+        check("SET k v", "ok", "ERR", &Value::Error(b"Unknown argument"), false);
+        check("BF.INSERT k 1", "ok", "ERR", &Value::Error(b"Unknown argument"), true);
+        check("BF.INSERT k 1", "ok", "ERR", &Value::Error(b"NOPERM no"), false);
         check("ECHO a", "bulk", "", &Value::Bulk(b"b"), false);
         check("SET k v NX XX", "", "ERR", &Value::Simple(b"OK"), false);
     }
