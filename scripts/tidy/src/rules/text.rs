@@ -130,7 +130,7 @@ fn resolved(from: &str, target: &str) -> PathBuf {
 fn is_ours(file: &TextFile) -> bool {
     let name = file.path.rsplit('/').next().unwrap_or_default();
     // Fuzz and test inputs are exact bytes.
-    let input = file.path.contains("/corpus/") || file.path.contains("/testdata/");
+    let input = ["/corpus/", "/testdata/", "/fixtures/"].iter().any(|directory| file.path.contains(directory));
     !GENERATED.contains(&name) && !input
 }
 
