@@ -11,10 +11,10 @@
 //!
 //! Invariants
 //! - A move, or both moves of an exchange together, reduce the larger load of the two cores by at least
-//!   1/[`GAIN_DIVISOR`] of the mean, and the second move of an exchange pays off by itself. Under constant load the
+//!   1/`GAIN_DIVISOR` of the mean, and the second move of an exchange pays off by itself. Under constant load the
 //!   moves therefore end: each move or pair reduces the sum of squares by a minimum amount, or leaves all cores within
 //!   `END`.
-//! - A shard that has moved stays for [`REST_DECISIONS`] decisions, regardless of load.
+//! - A shard that has moved stays for `REST_DECISIONS` decisions, regardless of load.
 //! - If every shard's load is at least the minimum gain and less than `BEGIN` minus that gain, all cores end within
 //!   `BEGIN` of the mean.
 //!

@@ -77,7 +77,7 @@ impl Arena {
     /// Adds the arena's mappings to a territory, including later ones.
     ///
     /// # Errors
-    /// As for [`Territory::add`].
+    /// As for [`Territory::include`].
     pub fn set_territory(&mut self, territory: Territory) -> io::Result<()> {
         self.territory = Some(territory);
         self.extents().map(|extent| territory.include(extent.addresses())).fold(Ok(()), Result::and)
