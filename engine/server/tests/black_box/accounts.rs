@@ -500,8 +500,9 @@ fn a_save_that_stalls_after_a_flush_stays_within_the_limit() {
     mkfifoat(CWD, directory.path().join("temp-pinion-dump.rdb"), Mode::RWXU).unwrap();
     assert!(run(&mut client, "BGSAVE").contains("started"));
     assert_eq!(run(&mut client, "FLUSHDB"), "ok");
-    write_keys(&mut client, "new", limit_bytes() * 2 / 3);
-    assert_eq!(query::<usize>(&mut client, "DBSIZE"), limit_bytes() * 2 / 3 / VALUE_BYTES);
+    // Two thirds would fill a debug build to 98%, and its allocator can take the rest for a moment.
+    write_keys(&mut client, "new", limit_bytes() * 5 / 8);
+    assert_eq!(query::<usize>(&mut client, "DBSIZE"), limit_bytes() * 5 / 8 / VALUE_BYTES);
     let peak = server.status_bytes("VmHWM:") as f64 / limit_bytes() as f64;
     assert!(peak <= 1.05, "{peak}");
 }

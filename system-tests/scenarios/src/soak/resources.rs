@@ -55,6 +55,10 @@ pub fn descriptors(pid: u32) -> io::Result<Vec<String>> {
     if let Some(at) = links.iter().position(|link| link.ends_with(".rdb.lock")) {
         links.remove(at);
     }
+    // The server has this file open for a moment whenever it reads it.
+    if let Some(at) = links.iter().position(|link| link.ends_with("/smaps")) {
+        links.remove(at);
+    }
     links.sort();
     Ok(links)
 }
