@@ -41,7 +41,7 @@ pub fn refused(codes: &str, text: &[u8]) -> Result<u64, String> {
 /// Like `refused`. Commands such as JSON.GET have the texts of Redis's modules, which often lack the code ERR.
 pub fn refused_command(args: &[Vec<u8>], codes: &str, text: &[u8]) -> Result<u64, String> {
     let is_of_module = args.first().is_some_and(|name| name.contains(&b'.'));
-    let lacks_code = code(text).contains(char::is_lowercase);
+    let lacks_code = code(text).contains(char::is_lowercase) || code(text) == "EOF";
     refused(codes, if is_of_module && lacks_code { b"ERR" } else { text })
 }
 
