@@ -181,7 +181,7 @@ fn try_grant(core: &mut Core, index: u32) -> bool {
     let ignored = match promised {
         _ if need <= SMALL_BYTES => waiting,
         0 => 0,
-        _ => waiting.min(bound),
+        _ => waiting.min(bound / 2),
     };
     let allowed = bound.saturating_add(if is_small { (bound / SMALL_DIVISOR).saturating_add(ignored) } else { 0 });
     let grant = if held + promised as u64 <= allowed {
