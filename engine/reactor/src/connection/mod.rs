@@ -210,6 +210,8 @@ pub struct Connection {
     pub sent_bytes: u64,
     /// The connection is in `Core::dirty`.
     pub dirty: bool,
+    /// The connection is in `Core::unsettled`.
+    pub is_unsettled: bool,
     /// The connection is in `Core::run_list`.
     pub on_run_list: bool,
     /// Requests left in this tick's quota.
@@ -315,6 +317,7 @@ impl Connection {
             received_bytes: 0,
             sent_bytes: 0,
             dirty: false,
+            is_unsettled: false,
             on_run_list: false,
             commands_left: COMMANDS_PER_TICK_MAX,
             bytes_left: BYTES_PER_TICK_MAX,
@@ -498,7 +501,7 @@ impl Connection {
             linger_until_us: _, in_flight: _, corked_until_us: _, charged_bytes: _, unread_bytes: _, promised_bytes: _,
             is_sendable: _, cleared_bytes: _, clearing_since_us: _, pushed_bytes: _, holds_messages: _,
             message_bytes: _, referenced_bytes: _, has_messages: _, sending_since_us: _, reading: _, may_overdraw: _,
-            waiting_bytes: _, grant: _, asked_us: _, granted_us: _, size_estimate: _, is_awaiting: _,
+            waiting_bytes: _, grant: _, asked_us: _, granted_us: _, size_estimate: _, is_awaiting: _, is_unsettled: _,
         } = self;
         [
             assembler.held_bytes()

@@ -1,7 +1,6 @@
 //! The state of one core: the cache, the connections, the subsystems, and the queues of connections with work to do.
 //!
-//! Invariant: a connection is in `dirty` or `unsettled` at most once, and in `run_list` at most once. Its flags track
-//! both.
+//! Invariant: a connection is at most once in each of `dirty`, `unsettled` and `run_list`. Its flags track them.
 //!
 //! Absent on purpose: the ring. Methods here only record what is due, and the tick does the I/O.
 

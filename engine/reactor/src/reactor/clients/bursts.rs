@@ -3,7 +3,11 @@
 //! Each costs the kernel about 5 us, and one event can cause thousands: a PUBLISH, or the start or end of a client's
 //! process. Other replies are not delayed.
 //!
-//! Invariant: a tick settles at least as many of these connections as of others, so their queue cannot keep growing.
+//! Invariants
+//! - A tick settles at least as many of these connections as of others, so their queue cannot keep growing.
+//! - A queued connection is judged again after each of its events. It keeps receiving, and only settling stops that.
+
+use std::mem::replace;
 
 use crate::connection::{Connection, State};
 use crate::reactor::clients::grants;
@@ -18,18 +22,24 @@ pub const SETTLED_PER_TICK: usize = 16;
 pub fn spread(core: &mut Core, has_events: bool) {
     let Core { dirty, unsettled, connections, tick, .. } = core;
     dirty.retain(|&index| {
-        let may_wait = connections.at(index).is_some_and(|connection| may_wait(connection, *tick));
-        unsettled.extend(may_wait.then_some(index));
-        !may_wait
+        let Some(connection) = connections.at(index).filter(|connection| may_wait(connection, *tick)) else {
+            return true;
+        };
+        connection.dirty = false;
+        if !replace(&mut connection.is_unsettled, true) {
+            unsettled.push_back(index);
+        }
+        false
     });
     let count = dirty.len().max(if has_events { 1 } else { SETTLED_PER_TICK }).min(unsettled.len());
-    dirty.extend(unsettled.drain(..count));
+    dirty.extend(unsettled.drain(..count).filter(|&index| {
+        connections.at(index).is_some_and(|it| replace(&mut it.is_unsettled, false) && !replace(&mut it.dirty, true))
+    }));
 }
 
 fn may_wait(connection: &Connection, tick: u64) -> bool {
     let is_ending = connection.state != State::Open || connection.peer_ended || connection.close_asap;
     let is_unasked = is_ending || connection.has_messages && !connection.is_awaiting;
-    // Settling is also what stops a client's input when its memory is used up.
     let is_new = connection.sent_bytes == 0 && connection.received_bytes <= grants::SMALL_BYTES as u64;
     is_new || is_unasked && !connection.was_served_in(tick)
 }

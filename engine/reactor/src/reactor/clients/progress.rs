@@ -80,7 +80,8 @@ fn due_work(core: &mut Core, index: u32) -> Option<&'static str> {
     }
     let is_job_due = is_job_due(core, index);
     let is_output_full = core.is_output_full();
-    let is_at_rest = |it: &&mut Connection| !(it.dirty || it.on_run_list || it.transport.is_sending());
+    let is_at_rest =
+        |it: &&mut Connection| !(it.dirty || it.is_unsettled || it.on_run_list || it.transport.is_sending());
     let Some(connection) = core.connections.at(index).filter(is_at_rest) else { return is_job_due.then_some("a job") };
     let is_open = connection.state == State::Open && connection.handover.is_none();
     let awaits_memory = connection.listed.iter().any(|reason| core.cache.waits.held().contains(reason));
