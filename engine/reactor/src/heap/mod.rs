@@ -69,8 +69,12 @@ pub struct Heap;
 /// `memory_bytes`, the core's share of `maxmemory`. They may take `charged_bytes_max` more, which the core charges.
 pub fn trim_spares(memory_bytes: usize, charged_bytes_max: usize) {
     RETURNING.with(|returning| returning.bytes_max.set(memory_bytes / RETURNING_DIVISOR));
+    trim_spares_to((memory_bytes / SPARES_DIVISOR).min(UNCHARGED_BYTES_MAX), charged_bytes_max);
+}
+
+/// Like `trim_spares`, with the two parts of the limit given.
+pub fn trim_spares_to(uncharged_bytes: usize, charged_bytes_max: usize) {
     SPARES.with(|spares| {
-        let uncharged_bytes = (memory_bytes / SPARES_DIVISOR).min(UNCHARGED_BYTES_MAX);
         let mut room_bytes = uncharged_bytes + charged_bytes_max;
         spares.charged_bytes_max.set(charged_bytes_max);
         for block in &spares.blocks {

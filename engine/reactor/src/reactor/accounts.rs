@@ -78,10 +78,6 @@ impl Core {
 
     /// The freed large blocks that this core may keep. They must never be the reason why a write is refused.
     pub fn spare_bytes_max(&self) -> usize {
-        // A request that waits for its grant would keep a spare, whose pages no account has.
-        if self.pressure.has_waiting_requests {
-            return 0;
-        }
         let obtainable_bytes = self.cache.shards.memory().obtainable_bytes() / SPARES_DIVISOR;
         // An AOF rewrite or a full sync fills two accounts at once, which displaces enough keys.
         let accounts = &self.cache.accounts;
@@ -148,6 +144,10 @@ impl Core {
         let (accounts, pressure) = (&self.cache.accounts, &mut self.pressure);
         pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
         pressure.others_waiting_bytes = others.waiting_bytes;
+        // Each request that waits for its grant would keep a spare, whose pages no account has.
+        if pressure.has_waiting_requests {
+            heap::trim_spares_to(0, 0);
+        }
         let largest_bytes = own.largest_unread_bytes + others.largest_unread_bytes;
         let reply_bytes = accounts.total(Account::Replies).saturating_sub(largest_bytes);
         // Thousands of small replies can fill the account for good, and must not starve large ones.

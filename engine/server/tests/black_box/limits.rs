@@ -1,9 +1,10 @@
 //! Limits on clients, memory and output buffers, and authentication.
 
 use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
 
 use rustix::process::{Resource, Rlimit};
-use testkit::{RawConnection, Server, exchange, read_to_close, wait_until};
+use testkit::{RawConnection, Server, TIMEOUT, exchange, read_to_close, wait_until};
 
 #[test]
 fn a_client_over_maxclients_gets_an_error() {
@@ -317,7 +318,10 @@ fn many_requests_of_many_arguments_share_that_bound() {
         let pair = format!("$1\r\nk\r\n${value_bytes}\r\n{}\r\n", "v".repeat(value_bytes));
         let count = 6_000_000 / value_bytes;
         let request = format!("*{}\r\n$4\r\nMSET\r\n{}", 2 * count + 1, pair.repeat(count));
-        let (mut clients, before) = ([(); 100].map(|()| server.connect()), server.status_bytes("VmRSS:"));
+        // A client may deliver all that its socket holds before it has to wait. Over TCP, that varies by megabytes.
+        let mut clients = [(); 100].map(|()| UnixStream::connect(server.unix_path()).unwrap());
+        clients.iter().for_each(|client| client.set_read_timeout(Some(TIMEOUT)).unwrap());
+        let before = server.status_bytes("VmRSS:");
         std::thread::scope(|scope| {
             for client in &mut clients {
                 scope.spawn(|| exchange(client, request.as_bytes(), b"+OK\r\n"));

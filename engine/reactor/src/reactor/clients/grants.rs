@@ -184,6 +184,8 @@ fn try_grant(core: &mut Core, index: u32) -> bool {
         _ => waiting.min(bound / 2),
     };
     let allowed = bound.saturating_add(if is_small { (bound / SMALL_DIVISOR).saturating_add(ignored) } else { 0 });
+    // The buffer of small arguments doubles before its request can be stopped, and all such buffers may do so at once.
+    let allowed = if promised == 0 && connection.assembler.held_bytes() > SMALL_BYTES { allowed / 2 } else { allowed };
     let grant = if held + promised as u64 <= allowed {
         Grant::UpTo(need)
     } else if core.mesh.loads.begin_unbounded(need) {
