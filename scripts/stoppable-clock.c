@@ -13,8 +13,8 @@ static void stop(int number) {
     (void)number;
     struct timespec now;
     clock_gettime(CLOCK_BOOTTIME, &now);
-    // Later than any reading that another thread takes meanwhile.
-    stopped_at_ms = (now.tv_sec + 2) * 1000;
+    // Later than any reading that another thread takes meanwhile, and than any core's next periodic work.
+    stopped_at_ms = (now.tv_sec + 3) * 1000;
     // The kernel gives a signal for the process to its main thread, which is the admin thread.
     while (getpid() == gettid()) {
         pause();
