@@ -30,6 +30,8 @@ const STUCK_MS: u64 = 2_000;
 const STEP_MS_MAX: u64 = 100;
 /// The most frames that one call buffers. Each takes up to about 50 microseconds.
 const FRAMES_AT_ONCE: usize = 2;
+/// How many versions a value in chunks can choose from.
+const VERSION_COUNT: u64 = 4;
 
 /// The next thing to do for an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,8 @@ struct Queued {
     epoch: u64,
     /// Its place among all items that this process has queued.
     number: u64,
+    /// Part of the IDs of its chunks. It is chosen when the marker is written.
+    version: u64,
     kind: Kind,
     stage: Stage,
     since_ms: u64,
@@ -176,6 +180,7 @@ impl Tier {
             item,
             epoch,
             number: queue.last_number,
+            version: 0,
             kind,
             stage,
             since_ms: queue.clock_ms,
@@ -235,17 +240,24 @@ impl Tier {
     }
 
     fn has_written_chunks(&self, at: usize) -> bool {
+        let Queued { id, version, ref item, .. } = self.queue.items[at];
+        !large::chunk_ids(id, version, item.value.len()).any(|id| self.pending.contains_key(&id))
+    }
+
+    /// Picks a version whose chunks share no index slot with other items. Each such chunk would remove a whole item.
+    fn choose_version(&self, at: usize) -> u64 {
         let Queued { id, number, ref item, .. } = self.queue.items[at];
-        let mut ids = large::chunk_ids(id, self.queue.seed.wrapping_add(number), item.value.len());
-        !ids.any(|id| self.pending.contains_key(&id))
+        let version = |choice: u64| self.queue.seed.wrapping_add(number * VERSION_COUNT + choice);
+        let is_free = |version: &u64| !large::chunk_ids(id, *version, item.value.len()).any(|id| self.holds(id));
+        (1..VERSION_COUNT).map(version).find(is_free).unwrap_or(version(0))
     }
 
     /// Buffers the next frame of an item. Returns `None` if the disk is behind, or no region is free.
     fn buffer_next(&mut self, at: usize) -> Option<()> {
         // The other half is for small items.
         (self.writing.len() < self.pieces_max.div_ceil(2)).then_some(())?;
-        let Queued { id, number, kind, stage, ref item, .. } = self.queue.items[at];
-        let (item, version) = (item.clone(), self.queue.seed.wrapping_add(number));
+        let Queued { id, version, kind, stage, ref item, .. } = self.queue.items[at];
+        let item = item.clone();
         let Item { record, value } = item.item();
         let next = match stage {
             Stage::Whole => {
@@ -256,6 +268,7 @@ impl Tier {
             Stage::Marker => {
                 self.forget(large::marker_id(id));
                 self.buffer_item(kind, (large::marker_id(id), Part::Chunk), record, None, None)?;
+                self.queue.items[at].version = self.choose_version(at);
                 Stage::Chunk(FIRST_BYTES)
             }
             Stage::Chunk(from) => {

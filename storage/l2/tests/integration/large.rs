@@ -39,6 +39,26 @@ fn a_large_value_is_found_at_every_stage_and_after_a_kill() {
     }
 }
 
+#[test]
+fn a_chunk_does_not_take_the_index_slot_of_another_item() {
+    let (mut rig, name) = with_value(false);
+    rig.settle();
+    let head = [&(BYTES as u64).to_le_bytes()[..], &value(1, 64)].concat();
+    let head_at = rig.disk.windows(head.len()).position(|bytes| bytes == head).unwrap();
+    let fields = [&name.hash.to_le_bytes()[..], &rig.disk[head_at - 8..head_at], &64_u64.to_le_bytes()].concat();
+    // Its ID has the bucket and the fingerprint of the first chunk above.
+    let other = Name { hash: xxhash_rust::xxh3::xxh3_64(&fields) ^ 1 << 16, ..Name::new(0, "other") };
+
+    let mut rig = roomy(false);
+    for (name, bytes) in [(&other, 10), (&name, BYTES)] {
+        rig.offer(name, &value(1, bytes), None, 1).unwrap();
+        rig.write_all();
+        rig.settle();
+    }
+    assert_eq!(rig.get(&other), Some(value(1, 10)));
+    assert!(rig.get(&name) == Some(value(1, BYTES)));
+}
+
 /// Looks up five values, of which two fit into the budget, and completes the reads of their heads.
 fn with_waiting_reads() -> (Rig, [l2::ReadId; 5]) {
     let (mut rig, names) = (roomy(false), ["a", "b", "c", "d", "e"].map(|key| Name::new(0, key)));
