@@ -160,6 +160,7 @@ def large(run: Run) -> str:
             phases = {cells[0]: cells for line in output.splitlines() if (cells := re.split(r"  +", line.strip()))}
             whole, peak = (re.findall(it, output)[0] for it in (r"whole prompts +(\S+)", r"(\S+) x maxmemory"))
             rows.append([title, len(cores), whole, peak, phases["write"][3], phases["read"][3], phases["read"][6]])
+    run.found("memory", f"With large values on the SSD, a peak of up to {max(float(row[3]) for row in rows):.0%}.")
     heads = ["Values", "Threads", "Whole prompts", "Peak / `maxmemory`", "Write MB/s", "Read MB/s", "Small GET p99"]
     return table(heads, rows)
 
