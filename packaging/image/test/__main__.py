@@ -31,7 +31,10 @@ def main() -> int:
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS), help="by default, all")
     parser.add_argument("--maxmemory", type=int, default=128, metavar="MIB", help="of each server")
     parser.add_argument("--threads", type=int, default=4, help="the event loops of each server")
+    parser.add_argument("--pace", type=float, default=1, help="multiplies each client's request rate")
     arguments = parser.parse_args()
+    if not arguments.pace > 0:
+        parser.error("--pace must be above 0")
     for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
         signal.signal(number, lambda *_: INTERRUPTED.set())
     work = Path(tempfile.mkdtemp(prefix="pinion-endurance-"))
@@ -48,7 +51,8 @@ def main() -> int:
 
 def test(sandbox: Sandbox, arguments: argparse.Namespace) -> None:
     deployment = Deployment(sandbox, arguments.image, arguments.maxmemory << 20, arguments.threads)
-    workload, memory, stalls = Workload(deployment), MemoryWatch(deployment), StallWatch(deployment)
+    workload = Workload(deployment, arguments.pace)
+    memory, stalls = MemoryWatch(deployment), StallWatch(deployment)
     rng, deadline, fault_count = random.Random(arguments.seed), time.monotonic() + arguments.minutes * 60, 0
     names: list[str] = []
     while time.monotonic() < deadline:

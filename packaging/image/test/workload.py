@@ -46,7 +46,7 @@ if tonumber(redis.call('HGET', KEYS[1], 'version') or '0') < tonumber(ARGV[1]) t
 end"""
 # Each large value is written once. The newest ones are read, long before they expire.
 LARGE_SIZES, LARGE_KEYS_READ, LARGE_TTL_S = [64 << 10, 256 << 10, 1 << 20, 4 << 20], 50, 300
-# The seconds between two requests of a client.
+# The seconds between two requests of a client, at a pace of 1.
 USUAL_PAUSE_S, PAUSES_S = 0.02, {"write_pages": 0.1, "race": 0.1, "write_large": 0.5, "read_large": 0.5}
 ERRORS = (redis.RedisError, redis.exceptions.RedisClusterException, psycopg.OperationalError, OSError)
 
@@ -77,8 +77,9 @@ class Router:
 
 
 class Workload:
-    def __init__(self, deployment: Deployment) -> None:
+    def __init__(self, deployment: Deployment, pace: float) -> None:
         self.deployment, self.ended, self.violations = deployment, threading.Event(), list[str]()
+        self.pace = pace
         self.confirmed: dict[str, list[tuple[float, int]]] = defaultdict(lambda: [(0.0, 0)])
         self.successes, self.errors, self.misses = Counter[str](), Counter[tuple[str, str]](), 0
         self.group_count = 9 * deployment.maxmemory // PAGE_BYTES // PAGES_PER_GROUP
@@ -100,7 +101,7 @@ class Workload:
 
     def repeat(self, client: Callable[[Router], None]) -> None:
         router = Router(self.deployment)
-        while not self.ended.wait(PAUSES_S.get(client.__name__, USUAL_PAUSE_S)):
+        while not self.ended.wait(PAUSES_S.get(client.__name__, USUAL_PAUSE_S) / self.pace):
             try:
                 client(router)
                 self.successes[client.__name__] += 1
