@@ -71,6 +71,8 @@ const BEHIND_BUDGETS: u64 = 4;
 const TIMEOUTS_EVERY_US: u64 = 1_000_000;
 /// How long a shutdown waits for outstanding replies to be sent.
 const DRAIN_US_MAX: u64 = 5_000_000;
+/// How long it then waits for the end of this core's loans.
+const LAST_LOAN_US_MAX: u64 = 1_000_000;
 
 /// What the caller should do after a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +101,8 @@ pub struct Reactor<R, C> {
     storage: BatchStorage,
     sweep_from: usize,
     drain_until_us: Option<u64>,
+    /// The shutdown has stopped waiting for replies.
+    has_closed_all: bool,
     /// The last tick may have queued operations that the next `enter` has to submit.
     has_submissions: bool,
     /// The kernel has more events than it has delivered in this tick.
@@ -142,6 +146,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             storage: BatchStorage::default(),
             sweep_from: 0,
             drain_until_us: None,
+            has_closed_all: false,
             has_submissions: false,
             has_more_events: false,
             ended_us: 0,
@@ -658,13 +663,31 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         periodic::end_sweep(core);
     }
 
-    fn progress(&mut self) -> Progress {
+    /// True if a shutdown need not wait for this core any longer. Closes the clients that are left at `until_us`.
+    #[cold]
+    fn has_drained(&mut self, until_us: u64) -> bool {
         let core = &mut self.core;
+        let is_late = core.now.mono_us >= until_us;
+        if is_late && !std::mem::replace(&mut self.has_closed_all, true) {
+            // Their requests would borrow again, and the lenders could not save their SSD tiers.
+            for index in core.connections.slots() {
+                core.connections.at(index).into_iter().for_each(|connection| connection.close_asap = true);
+                core.mark_dirty(index);
+            }
+            self.drain_until_us = Some(core.now.mono_us + LAST_LOAN_US_MAX);
+            self.settle();
+            return false;
+        }
+        let is_flushed = self.has_closed_all || core.connections.is_empty() && !core.mesh.is_backlogged();
         // A loan can outlast its client, and the lenders need their shards back before they can stop.
-        let is_done = || core.connections.is_empty() && !core.loans.is_borrowing() && !core.mesh.is_backlogged();
-        if self.drain_until_us.is_some_and(|until_us| is_done() || core.now.mono_us >= until_us) {
+        is_late || is_flushed && !core.loans.is_borrowing()
+    }
+
+    fn progress(&mut self) -> Progress {
+        if self.drain_until_us.is_some_and(|until_us| self.has_drained(until_us)) {
             return Progress::Drained;
         }
+        let core = &mut self.core;
         let is_busy = self.maintain_more || self.snapshot_more && core.has_snapshot_work() || sleep::has_work(core);
         match if is_busy { 0 } else { sleep::us_max(core) } {
             0 => Progress::Busy,

@@ -106,8 +106,7 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
         tick(reactor, if is_behind { Wait::AtMost(Duration::from_millis(1)) } else { Wait::No })?;
     }
     if reactor.core().cache.shards.is_lent() {
-        // The core that borrowed the shards has failed.
-        return Ok(Vec::new());
+        return Ok(give_up("another core has not returned the shards that it borrowed"));
     }
     let (core, late_count) = (reactor.core().id().index(), reactor.core().cache.shards.unspilled_count(&spilling));
     if late_count + spilling.refused_count > 0 {
@@ -130,13 +129,18 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
             return Ok(reactor.core().cache.take_tiers());
         }
         if reactor.clock().now().mono_us > until_us + SPILL_US_MAX {
-            tracing::error!("SSD writes timed out during shutdown; the next start recovers as after a crash");
-            return Ok(Vec::new());
+            return Ok(give_up("SSD writes timed out"));
         }
         reactor.core().cache.shards.observers.write_tiers();
         tick(reactor, Wait::AtMost(Duration::from_millis(1)))?;
     }
-    Ok(Vec::new())
+    Ok(give_up("another core has not returned the shards that it borrowed"))
+}
+
+/// Logs why a core saves no index, and returns no tiers.
+fn give_up(reason: &str) -> Vec<(usize, Tier)> {
+    tracing::error!("{reason} during shutdown; the next start recovers as after a crash");
+    Vec::new()
 }
 
 /// Ticks until the drain is complete.

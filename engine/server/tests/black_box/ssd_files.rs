@@ -1,6 +1,7 @@
 //! The SSD tier's files between runs: cloned with a disk image, written in older formats, or rewritten by `pinion-l2`.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -130,6 +131,27 @@ fn a_disk_image_encrypts_with_other_keys_than_its_original() {
         let found: Vec<Option<String>> = server.client().mget(&["old", "new"]).expect("the server answers");
         assert_eq!(found, [Some(value.clone()), Some(value.clone())]);
     }
+}
+
+/// A core saves its indexes only while it has its shards, so no loan may outlast the shutdown's wait for replies.
+#[test]
+fn a_stop_is_clean_although_a_client_keeps_borrowing_shards() {
+    let directory = directory();
+    let path = path_text(directory.path());
+    let flags = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "256mb", "--maxmemory", "64mb"];
+    let start = || Server::start(&[&flags[..], &["--threads", "4"]].concat());
+    let server = start();
+    let (mut client, value) = (server.client(), "v".repeat(40_000));
+    let keys = Vec::from_iter((0..2000).map(|number| format!("key:{number}")));
+    keys.iter().for_each(|key| client.set(key, &value).expect("the write succeeds"));
+    // The values evict each other, so the request keeps trying for much longer than a shutdown waits.
+    let mut stream = server.connect();
+    stream.write_all(&redis::cmd("MGET").arg(&keys).get_packed_command()).expect("the server reads");
+    testkit::wait_until("the first read", || testkit::info_field(&mut client, "l2_hits") != "0");
+    stop(server, "-TERM");
+
+    let line = start().log_line("SSD tier: ");
+    assert!(line.contains("warm after a clean stop"), "{line}");
 }
 
 /// Runs `pinion-l2`. Returns its exit code, and its stdout followed by its stderr.
