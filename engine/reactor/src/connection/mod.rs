@@ -513,13 +513,13 @@ impl Connection {
         ]
     }
 
-    /// The size of its next request, if that has needed a grant and has yet to run. It keeps the grant until then.
+    /// The size of its next request, if that has needed a grant and has yet to finish. It keeps the grant until then.
     #[inline]
     pub fn waiting_request_bytes(&mut self) -> usize {
         if self.grant == Grant::Unneeded {
             return 0;
         }
-        self.replies.job().filter(|job| job.held_request().is_some()).map_or(0, |job| job.held_bytes())
+        self.replies.job().map_or(0, |job| job.request_bytes())
     }
 }
 #[inline]

@@ -332,6 +332,26 @@ fn many_requests_of_many_arguments_share_that_bound() {
     }
 }
 
+/// A read in steps needs several times the memory of its request.
+#[test]
+fn concurrent_reads_of_many_keys_share_that_bound() {
+    const KEYS: usize = 200_000;
+    let server = Server::start(&["--maxmemory", "128mb"]);
+    let names: String = (0..KEYS).map(|number| format!("$7\r\nk{number:06}\r\n")).collect();
+    let request = format!("*{}\r\n$4\r\nMGET\r\n{names}", KEYS + 1);
+    let reply = format!("*{KEYS}\r\n{}", "$-1\r\n".repeat(KEYS));
+    let mut clients = [(); 24].map(|()| UnixStream::connect(server.unix_path()).unwrap());
+    clients.iter().for_each(|client| client.set_read_timeout(Some(TIMEOUT)).unwrap());
+    let before = server.status_bytes("VmRSS:");
+    std::thread::scope(|scope| {
+        for client in &mut clients {
+            scope.spawn(|| exchange(client, request.as_bytes(), reply.as_bytes()));
+        }
+    });
+    let grown = peak_bytes(&server) - before;
+    assert!(grown < 160 << 20, "grew by {grown} bytes");
+}
+
 /// An overwritten value must stay charged for as long as unsent replies refer to it. Their readers pay for that.
 #[test]
 fn values_held_only_by_slow_readers_count_towards_maxmemory() {

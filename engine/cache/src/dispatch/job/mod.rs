@@ -391,6 +391,16 @@ impl Job {
         }
     }
 
+    /// The part of `held_bytes` that belongs to the account of requests, until the command runs for the last time.
+    pub fn request_bytes(&self) -> usize {
+        match &self.kind {
+            Kind::Postponed(..) | Kind::Loan { .. } => self.held_bytes(),
+            // The values that it has read are part of its reply.
+            Kind::Long(_, request) => request.held_bytes(),
+            _ => 0,
+        }
+    }
+
     /// Memory used, in bytes.
     pub fn held_bytes(&self) -> usize {
         size_of::<Job>()
