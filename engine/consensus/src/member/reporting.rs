@@ -102,7 +102,9 @@ impl Member {
             // Report again sooner if this node has no lease, or if it or another node has not applied the latest view
             // yet.
             let is_calm = grant.is_some_and(|grant| !grant.lease.is_zero() && grant.settled.min(report.epoch) >= epoch);
-            if !is_calm || !self.are_users_settled() {
+            // A primary cannot use a lease until it has loaded its files.
+            let is_primary = || self.known_view().node(self.0.plan.own).is_some_and(|own| own.primary.is_none());
+            if !is_calm || report.is_loading && is_primary() || !self.are_users_settled() {
                 sleep(RETRY_DELAY.min(every)).await;
             } else if elapsed < every {
                 tokio::select! {

@@ -345,8 +345,9 @@ impl Host for ServerHost {
         if self.parts.clustering.cluster_state().myself().primary.is_none() {
             if state.has_reported_as_primary && self.parts.replica_role.stats().primary.is_none() {
                 self.begin_term_if_new();
-            } else if !self.parts.clustering.copy().is_writer {
-                // The lease was meant for a replica, or the cores still fetch from one.
+            }
+            if !self.parts.clustering.copy().is_writer {
+                // The lease was meant for a replica, the cores still fetch from one, or they still load the files.
                 return;
             }
         }

@@ -49,6 +49,28 @@ fn a_damaged_log_is_used_or_refused_with_a_remedy() {
 }
 
 #[test]
+fn a_primary_that_was_leased_while_it_loaded_begins_a_term_before_it_serves() {
+    let mut member = Member::start_with(&["--save", "3600 1", "--cluster-node-timeout", "20000"]);
+    assert_eq!(member.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    member.wait_for_reply("SET k 1", |reply| reply == "ok");
+    let fill = "for n = 1, 50000 do redis.call('SET', '{k}' .. n, n) end";
+    redis::cmd("EVAL").arg(fill).arg(1).arg("k").exec(&mut member.server.client()).unwrap();
+    let saved_term = |member: &Member| {
+        assert_eq!(member.ask("SAVE"), "ok");
+        let snapshot = fs::read(member.directory.path().join("dump.rdb")).unwrap();
+        let head = String::from_utf8_lossy(&snapshot[..1000]);
+        let positions = head.split_once("pinion-position").unwrap().1.chars().skip(1);
+        let positions = String::from_iter(positions.take_while(|it| it.is_ascii_digit() || ": ".contains(*it)));
+        positions.rsplit(':').nth(1).unwrap().parse::<u64>().unwrap()
+    };
+    let before = saved_term(&member);
+    member.server.kill();
+    member.restart();
+    member.wait_for_reply("SET k 2", |reply| reply == "ok");
+    assert!(saved_term(&member) > before);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_new_node_receives_a_log_of_several_megabytes() {
     let mut members = vec![Member::start()];
