@@ -52,7 +52,7 @@ pub(crate) fn store(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         // The value is only counted as skipped.
         false => (Built::String(Vec::new()), item::Fields::STRING),
     };
-    reply.integer(cache.shards.store_on_ssd(&call.key_at(2), &built, fields).into());
+    reply.integer(cache.shards.store_on_ssd(&call.key_at(2), built, fields, call.arg(5)).into());
     Ok(())
 }
 

@@ -109,7 +109,7 @@ impl Cache {
         let block = Marks::of_copy(&notes.marks).write(&mut self.dataset.scratch);
         if is_for_ssd {
             let fields = Fields { flags: notes.flags, block, ..Fields::until(expires_at_ms) };
-            self.dataset.shards.load_on_ssd(database, key, &built, fields);
+            self.dataset.shards.load_on_ssd(database, key, built, fields);
             return LoadOutcome::Stored;
         }
         let stored = with_value(built, |value, class| {

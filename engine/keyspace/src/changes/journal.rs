@@ -209,14 +209,31 @@ impl Journal {
     }
 
     /// Appends a command with one argument, which is given in two parts.
-    pub fn push_joined(&mut self, name: &[u8], parts: [&[u8]; 2]) {
-        let (into, length) = (&mut self.chunk.bytes, parts[0].len() + parts[1].len());
+    pub fn push_joined(&mut self, name: &[u8], [prefix, rest]: [&[u8]; 2]) {
+        let into = self.begin_joined(name, prefix, rest.len());
+        [rest, b"\r\n"].iter().for_each(|part| into.extend_from_slice(part));
+    }
+
+    /// Like `push_joined`, where the second part is the encoded command with `args`.
+    pub fn push_nested(&mut self, name: &[u8], prefix: &[u8], args: &[&[u8]]) {
+        let header_bytes = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 4;
+        let arg_bytes: usize = args.iter().map(|arg| header_bytes(arg.len()) + arg.len() + 2).sum();
+        let into = self.begin_joined(name, prefix, header_bytes(args.len()) + arg_bytes);
+        write(into, args);
+        into.extend_from_slice(b"\r\n");
+    }
+
+    /// Appends a command up to the last `rest_bytes` of its one argument.
+    fn begin_joined(&mut self, name: &[u8], prefix: &[u8], rest_bytes: usize) -> &mut Vec<u8> {
+        let (into, length) = (&mut self.chunk.bytes, prefix.len() + rest_bytes);
         self.group_len += usize::from(self.is_of_group);
-        into.reserve(length + SPARE_BYTES);
+        // `write_arg` must find its own spare room too.
+        into.reserve(length + 2 * SPARE_BYTES);
         begin_request(into, 2);
         write_arg(into, name);
         begin_arg(into, length);
-        [parts[0], parts[1], b"\r\n"].iter().for_each(|part| into.extend_from_slice(part));
+        into.extend_from_slice(prefix);
+        into
     }
 
     /// Appends a command over elements of `width` arguments each, split into several commands if it is long.
@@ -434,6 +451,17 @@ mod tests {
         let text = String::from_utf8_lossy(&chunk.bytes).into_owned();
         let args = text.split("\r\n").filter(|line| !line.starts_with(['$', '*']) && !line.is_empty());
         args.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_nested_command_equals_its_encoding_as_an_argument() {
+        for length in [0, 9, 10, 99, 100, 100_000] {
+            let (value, [mut nested, mut joined]) = (vec![b'v'; length], [(); 2].map(|()| Journal::default()));
+            let args = vec![&value[..]; if length == 10 { 10 } else { 2 }];
+            nested.push_nested(b"PING", b"prefix ", &args);
+            joined.push_joined(b"PING", [b"prefix ", &request(&args)]);
+            assert!(nested.chunk == joined.chunk, "{length}");
+        }
     }
 
     #[test]

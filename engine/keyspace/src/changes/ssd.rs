@@ -71,6 +71,15 @@ impl Observers {
             ssd_commands::push_wrapped(journal, command);
         }
     }
+
+    /// Like `journal_ssd_command`, for an item that has arrived from another SSD with the payload `received`.
+    pub(crate) fn journal_ssd_item(&mut self, database: usize, item: &l1::Item<'_>, received: &[u8]) {
+        self.last_lost = None;
+        if let Some(journal) = &mut self.journal {
+            journal.begin(database, 0);
+            ssd_commands::push_store(journal, item, received);
+        }
+    }
 }
 
 /// Updates the expiry times of SSD-only items for an event.

@@ -8,7 +8,7 @@
 //! | `PINION DEMOTE key` | `UNLINK key DEMOTION_MARK` | Delete the key, as after any eviction |
 //! | `PINION SSD-STORE` and all others | `PING`, with `WRAPPED_PREFIX` and the encoded command | Ignore it |
 
-use item::Ban;
+use item::{Ban, Class};
 use l1::{Item, Stored};
 
 use super::journal::{Digits, Journal, request};
@@ -28,15 +28,35 @@ const PAYLOAD_EXTRA_BYTES: usize = 20;
 
 /// Encodes the command that stores an item on the SSD; `None` if it is a collection without elements.
 pub fn store_command(item: &Item<'_>) -> Option<Vec<u8>> {
-    let (fields, mut payload, mut at, mut flags) = (item.record.fields(), vec![], Digits::default(), Digits::default());
+    Some(with_store_args(item, &payload_of(item)?, request))
+}
+
+/// Appends an item's `store_command` in its wrapped form. The item was decoded from the payload `received`.
+pub(super) fn push_store(journal: &mut Journal, item: &Item<'_>, received: &[u8]) {
+    let push = |args: &[&[u8]]| journal.push_nested(b"PING", WRAPPED_PREFIX, args);
+    // Decoding drops the expired elements of a collection, so only a string is sure to match its payload.
+    if item.record.kind().class() == Class::String {
+        with_store_args(item, received, push);
+    } else if let Some(payload) = payload_of(item) {
+        with_store_args(item, &payload, push);
+    }
+}
+
+fn payload_of(item: &Item<'_>) -> Option<Vec<u8>> {
+    let mut payload = Vec::new();
     if !matches!(item.value, Stored::Object(_)) {
         payload.reserve(item.value.bytes().len() + PAYLOAD_EXTRA_BYTES);
     }
     let version = rdb::write(item, 0, &mut payload)?;
     rdb::append_footer(&mut payload, version);
+    Some(payload)
+}
+
+fn with_store_args<T>(item: &Item<'_>, payload: &[u8], encode: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let (fields, mut at, mut flags) = (item.record.fields(), Digits::default(), Digits::default());
     let (at, flags) = (at.of(fields.expires_at_ms.unwrap_or(0)), flags.of(fields.flags.into()));
-    let args = [b"PINION", b"SSD-STORE".as_slice(), item.record.key(), at, flags, &payload, fields.block.bytes()];
-    Some(request(&args[..args.len() - usize::from(fields.block.bytes().is_empty())]))
+    let args = [b"PINION", b"SSD-STORE".as_slice(), item.record.key(), at, flags, payload, fields.block.bytes()];
+    encode(&args[..args.len() - usize::from(fields.block.bytes().is_empty())])
 }
 
 /// Encodes the command that precedes or follows those of a promotion.

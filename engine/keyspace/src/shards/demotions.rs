@@ -59,7 +59,8 @@ impl Shards {
     }
 
     /// Replaces a key with an item on the SSD, without a tier only deletes it. Returns true if the SSD is behind.
-    pub fn store_on_ssd(&mut self, key: &Key<'_>, value: &Built, fields: Fields<'_>) -> bool {
+    /// `value` was decoded from `payload`.
+    pub fn store_on_ssd(&mut self, key: &Key<'_>, value: Built, fields: Fields<'_>, payload: &[u8]) -> bool {
         let is_in_memory = self.shard(key.place.slot).store().peek(key, 0).is_some();
         let copy = copy_of(key, value, fields);
         if is_in_memory || copy.is_none() {
@@ -69,11 +70,8 @@ impl Shards {
         let holder = self.holder_mut(key.place.slot);
         let Some(item) = copy.as_ref().map(ItemCopy::item) else { return false };
         holder.place_on_ssd(key, &item);
-        if holder.observers.is_journaled()
-            && !holder.observers.tiers.is_empty()
-            && let Some(command) = ssd_commands::store_command(&item)
-        {
-            holder.observers.journal_ssd_command(Some(database_of(&holder.databases, key.keyspace)), &command);
+        if holder.observers.is_journaled() && !holder.observers.tiers.is_empty() {
+            holder.observers.journal_ssd_item(database_of(&holder.databases, key.keyspace), &item, payload);
         }
         holder.observers.has_waiting_demotions()
     }
@@ -94,7 +92,7 @@ impl Shards {
     }
 
     /// Like `load`, for an item that was on an SSD. Without a tier it is skipped.
-    pub fn load_on_ssd(&mut self, database: usize, key: &[u8], value: &Built, fields: Fields<'_>) {
+    pub fn load_on_ssd(&mut self, database: usize, key: &[u8], value: Built, fields: Fields<'_>) {
         let key = self.key_of(self.databases[database], key);
         let holder = self.holder_mut(key.place.slot);
         holder.note_load();
@@ -327,12 +325,13 @@ fn evicted<'a>(key: &Key<'a>, item: &Item<'a>) -> RemovedItem<'a> {
 }
 
 /// A decoded value in the form that the SSD stores; `None` if it is empty.
-fn copy_of(key: &Key<'_>, value: &Built, fields: Fields<'_>) -> Option<ItemCopy> {
-    let (class, value) = match value {
-        Built::Empty => return None,
-        Built::String(bytes) => (Class::String, Stored::Inline(bytes)),
-        Built::Packed(bytes) => (Class::Packed, Stored::Inline(bytes)),
-        Built::Object(object) => (Class::Object, Stored::Object(&**object)),
-    };
-    Some(ItemCopy::new(key, value, Fields { class, ..fields }))
+fn copy_of(key: &Key<'_>, value: Built, fields: Fields<'_>) -> Option<ItemCopy> {
+    let copy = |class, value: Stored<'_>| Some(ItemCopy::new(key, value, Fields { class, ..fields }));
+    match value {
+        Built::Empty => None,
+        // A large string keeps its buffer.
+        Built::String(bytes) => copy(Class::String, Stored::Large(&bytes.into_boxed_slice().into())),
+        Built::Packed(bytes) => copy(Class::Packed, Stored::Inline(&bytes)),
+        Built::Object(object) => copy(Class::Object, Stored::Object(&*object)),
+    }
 }
