@@ -11,6 +11,8 @@ struct Tail {
     end: u64,
     /// After a promotion: the offset at which the data ends, and the bytes before it.
     retired: Option<(u64, VecDeque<u8>)>,
+    /// How many bytes are kept.
+    bytes_max: usize,
 }
 
 impl Tail {
@@ -27,7 +29,8 @@ pub struct SharedTail(Arc<Mutex<Tail>>);
 impl SharedTail {
     /// Starts again at `offset`.
     pub fn reset(&self, offset: u64) {
-        *self.lock() = Tail { end: offset, ..Tail::default() };
+        let mut tail = self.lock();
+        *tail = Tail { end: offset, bytes_max: tail.bytes_max, ..Tail::default() };
     }
 
     /// Continues at `offset` after a partial resync, and keeps what precedes it.
@@ -43,7 +46,7 @@ impl SharedTail {
         let mut tail = self.lock();
         let (len, mut bytes) = (tail.len_until(offset), std::mem::take(&mut tail.bytes));
         bytes.truncate(len);
-        *tail = Tail { retired: Some((offset, bytes)), ..Tail::default() };
+        *tail = Tail { retired: Some((offset, bytes)), bytes_max: tail.bytes_max, ..Tail::default() };
     }
 
     /// Takes the retired bytes. They are empty unless they end at `offset`.
@@ -51,9 +54,15 @@ impl SharedTail {
         self.lock().retired.take().filter(|(end, _)| Some(*end) == offset).map(|(_, bytes)| bytes).unwrap_or_default()
     }
 
-    /// Adds the next bytes of the stream, and keeps the last `bytes_max`.
-    pub fn push(&self, next: &[u8], bytes_max: usize) {
-        let Tail { bytes, end, .. } = &mut *self.lock();
+    /// Sets how many bytes the next pushes keep.
+    pub fn set_bytes_max(&self, bytes_max: usize) {
+        self.lock().bytes_max = bytes_max;
+    }
+
+    /// Adds the next bytes of the stream. Unless `is_kept`, it only counts them, and forgets the earlier ones.
+    pub fn push(&self, next: &[u8], is_kept: bool) {
+        let Tail { bytes, end, bytes_max, .. } = &mut *self.lock();
+        let bytes_max = if is_kept { *bytes_max } else { 0 };
         *end += next.len() as u64;
         let next = &next[next.len().saturating_sub(bytes_max)..];
         bytes.drain(..(bytes.len() + next.len()).saturating_sub(bytes_max));

@@ -190,8 +190,9 @@ impl BackgroundThreads {
         let reloader = Reloader::new((&common.saves, &common.stop), roles, common.routing, live, senders.clone());
         let background = BackgroundThreads {
             writer: environment.spawn("pinion-saves", move || writer.run())?,
-            propagator: environment.spawn("pinion-feed", move || propagator.run())?,
+            // First, so that the propagator's first turn sizes its backlog.
             replica_link: start_replica_link(common, live, senders)?,
+            propagator: environment.spawn("pinion-feed", move || propagator.run())?,
             loader: loader.map(|load| environment.spawn_job(load)).transpose()?,
             control_loop: start_control_loop(common, event_loop, reloader)?,
             control,

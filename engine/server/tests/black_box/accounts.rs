@@ -462,6 +462,32 @@ fn check_full_sync(bytes_per_s: u32) {
 }
 
 #[test]
+fn the_two_backlogs_of_a_replica_share_the_size_of_one() {
+    const BACKLOG_BYTES: usize = 4 << 20;
+    let flags = ["--appendonly", "yes", "--repl-backlog-size", "4mb"];
+    let follow = |primary: &Server| {
+        let replica = start(&[&flags[..], &["--replicaof", &format!("127.0.0.1 {}", primary.port)]].concat());
+        wait_for_field(&mut replica.client(), "master_link_status", "up");
+        replica
+    };
+    let primary = start(&flags);
+    let (replica, mut client) = (follow(&primary), primary.client());
+    let mut reader = replica.client();
+    let mut check_after_writes = |own_bytes: std::ops::Range<usize>| {
+        wait_until("the replica's backlogs have their sizes", || {
+            write_keys(&mut client, "k", BACKLOG_BYTES);
+            assert_eq!(run(&mut client, "WAIT 1 0"), "int(1)");
+            let is_own_sized = own_bytes.contains(&number(&mut reader, "mem_replication_backlog"));
+            number(&mut reader, "aof_rewrites") > 0 && is_own_sized
+        });
+        wait_until("the AOF has the writes", || sample(&mut reader, Account::Replication)[1] < BACKLOG_BYTES * 3 / 2);
+    };
+    check_after_writes(1..BACKLOG_BYTES / 8);
+    let _chained = follow(&replica);
+    check_after_writes(BACKLOG_BYTES * 3 / 8..BACKLOG_BYTES * 5 / 8);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_full_sync_finishes_under_saturating_writes() {
     check_full_sync(50_000_000);

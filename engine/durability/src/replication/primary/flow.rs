@@ -1,4 +1,9 @@
 //! Keeps the stream within its memory: trims the backlog, holds writes for slow replicas, and drops stalled ones.
+//!
+//! A replica has two backlogs: the tail of its primary's stream, and the stream that it produces itself. It evicts
+//! nothing to make room for them.
+//!
+//! Invariant: together they take no more memory than the one backlog of a primary with the same settings.
 
 use std::path::PathBuf;
 
@@ -24,6 +29,8 @@ pub struct Flow {
     output_limits: [u64; 3],
     /// The size of the replication backlog.
     pub backlog_bytes: u64,
+    /// The memory of a replica's tail.
+    tail_bytes: usize,
     /// The last value of `SaveState::written_bytes`.
     snapshot_bytes: u64,
     warned_us: Option<u64>,
@@ -86,14 +93,32 @@ impl Propagator {
         if !dropped.is_empty() {
             self.disconnect(|replica| dropped.iter().find(|it| it.0 == replica.number).map(|it| it.1.clone()));
         }
-        self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(self.flow.backlog_bytes)));
         let tail_bytes = self.primary_role.upstream().map_or(0, |link| link.tail().held_bytes());
+        self.flow.tail_bytes = tail_bytes;
+        let kept_bytes = self.shared_backlog_bytes().saturating_sub(tail_bytes as u64);
+        self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(kept_bytes)));
         let held_bytes = self.stream.backlog.held_bytes()
             + tail_bytes
             + self.aof.pending_bytes()
             + self.queue.held_bytes()
             + self.merge.held_bytes();
         self.primary_role.set_stream_usage(held_bytes / PUBLISHED_STEP_BYTES * PUBLISHED_STEP_BYTES, is_full);
+    }
+
+    /// Sizes a replica's tail. It leaves half of the backlog's size to this server's own replicas, once it has had one.
+    pub(super) fn size_tail(&mut self) {
+        let Some(link) = self.primary_role.upstream() else { return };
+        // Tools and nodes that fetch the tail do not come back to resume.
+        let has_replica = self.replicas.iter().any(|it| it.handshake.port != 0 && !it.handshake.is_fetching);
+        self.stream.is_relayed = link.target().primary.is_some() && (self.stream.is_relayed || has_replica);
+        let bytes = (self.shared_backlog_bytes() / if self.stream.is_relayed { 2 } else { 1 }) as usize;
+        link.tail().set_bytes_max(bytes);
+    }
+
+    /// The size of the backlog, or of a replica's two together. Rounding makes it change seldom.
+    fn shared_backlog_bytes(&self) -> u64 {
+        let step_bytes = PUBLISHED_STEP_BYTES as u64;
+        self.flow.backlog_bytes.min((self.primary_role.stream_bytes_max() / step_bytes).max(1) * step_bytes)
     }
 
     /// True if writes must wait for the AOF's disk. A replica goes on for as long as memory allows.
@@ -129,9 +154,12 @@ impl Propagator {
         }
     }
 
-    /// The memory that the backlog may take, with what lagging replicas need: what the queue leaves of the account.
+    /// The memory that the backlog may take, with what lagging replicas need: what the queue and the tail leave of the
+    /// account.
     fn backlog_bytes_max(&self) -> u64 {
         let bytes_max = self.primary_role.stream_bytes_max();
-        bytes_max - (self.queue.held_bytes() as u64).min(bytes_max / 3)
+        bytes_max
+            - (self.queue.held_bytes() as u64).min(bytes_max / 3)
+            - (self.flow.tail_bytes as u64).min(bytes_max / 2)
     }
 }

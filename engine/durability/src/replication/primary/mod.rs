@@ -397,7 +397,7 @@ impl Propagator {
             ReplicationEvent::Mark(JournalEvent::Demoted) => {
                 self.check_delayed_flush(Some("is now a replica"));
                 self.publish_position();
-                self.stream.term = 0;
+                (self.stream.term, self.stream.is_relayed) = (0, false);
                 let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
                 self.primary_role.set_final_position(Some((id, end)).filter(|(id, _)| !id.is_empty()));
                 self.live.environment().notify();
@@ -543,6 +543,7 @@ impl Propagator {
             replica.has_timed_out(settings.repl_timeout, now_us).then(|| "timed out (repl-timeout)".to_owned())
         });
         self.flow.apply_settings(&settings);
+        self.size_tail();
         self.queue.barrier.set_memory_limit(self.flow.memory_bytes());
         self.report_disk_failure();
         self.check_delayed_flush(None);

@@ -26,6 +26,8 @@ pub struct ReplicationStream {
     /// After a promotion, the deadline for learning `previous`, in monotonic microseconds. No replica is served until
     /// then or until it is known.
     pub pending_until_us: Option<u64>,
+    /// This server is a replica, and has passed the stream on to a replica of its own.
+    pub is_relayed: bool,
 }
 
 impl ReplicationStream {

@@ -22,7 +22,6 @@ use client::{RawCommand, Reader, Stream, request};
 use environment::Environment;
 use reactor::{Clock, CoreMessage, HostClock};
 use rustix::event::{PollFd, PollFlags};
-use settings::LiveSettings;
 
 use super::progress::{Outbox, Progress};
 use super::shard::ShardLink;
@@ -66,8 +65,7 @@ impl ReplicaLink {
             asker,
             primary: link,
             shard: self.shard.as_ref(),
-            tail_settings: self.is_primary_pinion.then_some(&self.live),
-            tail_bytes: (None, 0),
+            keeps_tail: self.is_primary_pinion,
             core: Some(Stream::from(ours)),
             is_closed: false,
             replies: vec![0; CHUNK_BYTES],
@@ -158,10 +156,8 @@ struct Applier<'a> {
     /// `None` outside a cluster.
     asker: Option<Asker>,
     shard: Option<&'a ShardLink>,
-    /// `None` if no backlog is kept. Other replicas would take the commands of a Redis primary for those of Pinion.
-    tail_settings: Option<&'a LiveSettings>,
-    /// A revision of the settings, and the size of the backlog under them.
-    tail_bytes: (Option<u64>, usize),
+    /// False if no backlog is kept. Other replicas would take the commands of a Redis primary for those of Pinion.
+    keeps_tail: bool,
     /// When the last acknowledgement was sent, in monotonic nanoseconds, and the fsynced offset in it.
     acked_ns: u64,
     acked_fsynced: u64,
@@ -177,10 +173,7 @@ struct Applier<'a> {
 impl Read for Applier<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.receive(out)?;
-        if let Some(live) = self.tail_settings.filter(|live| self.tail_bytes.0 != Some(live.revision())) {
-            self.tail_bytes = (Some(live.revision()), live.settings().backlog_bytes() as usize);
-        }
-        self.replica_role.tail().push(&out[..count], self.tail_bytes.1);
+        self.replica_role.tail().push(&out[..count], self.keeps_tail);
         Ok(count)
     }
 }
