@@ -19,7 +19,8 @@ pub const PIPELINE: usize = 100;
 /// A request in flight, with its key.
 #[derive(Clone, Copy, Debug)]
 enum Pending {
-    Change(usize, Write),
+    Set(usize, Write),
+    Delete(usize, Write),
     Read(usize),
 }
 
@@ -49,11 +50,11 @@ impl Writer {
             match rng.random_range(0..10) {
                 0..5 => {
                     let (write, value) = model.write(key);
-                    self.queue(&[b"SET", name.as_bytes(), &value], Pending::Change(key, write));
+                    self.queue(&[b"SET", name.as_bytes(), &value], Pending::Set(key, write));
                 }
                 5 => {
                     let write = model.remove(key);
-                    self.queue(&[b"DEL", name.as_bytes()], Pending::Change(key, write));
+                    self.queue(&[b"DEL", name.as_bytes()], Pending::Delete(key, write));
                 }
                 _ => self.queue_get(key),
             }
@@ -75,7 +76,7 @@ impl Writer {
             let found = self.receive_value()?;
             *acknowledged += 1;
             match pending {
-                Pending::Change(key, write) => model.acknowledge(key, write),
+                Pending::Set(key, write) | Pending::Delete(key, write) => model.acknowledge(key, write),
                 Pending::Read(key) => model.check_read(key, found.as_deref()).map_err(io::Error::other)?,
             }
         }
@@ -84,9 +85,16 @@ impl Writer {
 
     /// Receives the next reply, and returns its value if it is a bulk string.
     pub fn receive_value(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let reply = self.connection.receive_ok()?;
+        let is_delete = matches!(self.pending.front(), Some(Pending::Delete(..)));
+        let found = match self.connection.receive_ok() {
+            Ok(Value::Bulk(bytes)) => Some(bytes.into()),
+            Ok(_) => None,
+            // A DEL whose read of the SSD has timed out must have removed its key too.
+            Err(client::Error::Server(text)) if is_delete && text.starts_with("TRYAGAIN") => None,
+            Err(error) => return Err(error.into()),
+        };
         self.pending.pop_front();
-        Ok(if let Value::Bulk(bytes) = reply { Some(bytes.into()) } else { None })
+        Ok(found)
     }
 
     fn queue(&mut self, args: &[&[u8]], pending: Pending) {

@@ -179,6 +179,12 @@ impl<'a> Node<'a> {
         Ok(Fields::parse(self.call(&["INFO", section])?.text()))
     }
 
+    /// How many reads of its SSD tier have timed out, as they may on an overloaded machine. Each was a miss.
+    pub fn timed_out_reads(&mut self) -> Outcome<u64> {
+        let l2 = self.settings.has_ssd.then(|| self.info("l2")).transpose()?;
+        Ok(l2.map_or(0, |l2| l2.number("l2_late_reads") + l2.number("l2_hung_reads")))
+    }
+
     /// The violation for an error reply to a request that must succeed.
     pub fn refusal(&self, request: &str, error: &str) -> Violation {
         Check::CommandRefused.violated(format!("node {} answered {request} with {error}", self.number))

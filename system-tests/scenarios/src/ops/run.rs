@@ -267,7 +267,11 @@ impl<'a> Run<'a> {
     /// Reads a node and checks it against a promise.
     pub fn verify(&mut self, number: usize, promise: Promise, check: Check) -> Outcome<Dataset> {
         let (scope, node) = (self.scope_of(number), &mut self.nodes[number]);
-        let found = read::dataset(node, scope)?;
+        let (timed_out, mut found) = (node.timed_out_reads()?, read::dataset(node, scope)?);
+        if node.timed_out_reads()? > timed_out {
+            // Those keys have only seemed to be missing.
+            found = read::dataset(node, scope)?;
+        }
         let outcome = self.history.verify(&found, promise, scope, check);
         outcome.map_err(|violation| violation.check.violated(format!("node {number}: {}", violation.detail)))?;
         Ok(found)

@@ -10,7 +10,6 @@ use std::path::PathBuf;
 use harness::check::{Check, Outcome};
 use rand::RngExt;
 
-use super::client::Fields;
 use super::dataset::{Key, Part, Value};
 use super::durability::Durability;
 use super::history::Promise;
@@ -149,7 +148,6 @@ fn sample_overflow(run: &mut Run) -> Outcome {
 /// True if missing data is explained by SSD reads that the tier abandoned and answered as misses, as it may on an
 /// overloaded machine.
 fn is_excused(run: &mut Run, check: Check) -> bool {
-    let has_missed = |l2: Fields| l2.number("l2_late_reads") + l2.number("l2_hung_reads") > 0;
     matches!(check, Check::WrongData | Check::RestartLostData | Check::ImportLostData | Check::ReplicaDiffers)
-        && run.nodes.iter_mut().any(|node| node.settings.has_ssd && node.info("l2").is_ok_and(has_missed))
+        && run.nodes.iter_mut().any(|node| node.timed_out_reads().is_ok_and(|count| count > 0))
 }
