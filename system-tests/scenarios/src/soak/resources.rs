@@ -55,8 +55,8 @@ pub fn descriptors(pid: u32) -> io::Result<Vec<String>> {
     if let Some(at) = links.iter().position(|link| link.ends_with(".rdb.lock")) {
         links.remove(at);
     }
-    // The server has this file open for a moment whenever it reads it.
-    if let Some(at) = links.iter().position(|link| link.ends_with("/smaps")) {
+    // The server has one of these files open for a moment whenever it reads it.
+    if let Some(at) = links.iter().position(|link| link.ends_with("/smaps") || link.ends_with("/numa_maps")) {
         links.remove(at);
     }
     links.sort();
