@@ -377,9 +377,11 @@ fn a_client_burst_that_reads_large_values_from_the_ssd_stays_within_the_limit() 
         check(&server, Account::Ssd, |_| {
             let mut readers = Vec::from_iter((0..count).map(|_| server.connect()));
             server.freeze();
-            (0..).zip(&mut readers).for_each(|(key, it)| it.write_all(format!("STRLEN {key}\r\n").as_bytes()).unwrap());
+            // STRLEN would not read a value that is stored in chunks.
+            let read = |key: usize| format!("GETRANGE {key} -1 -1\r\n");
+            (0..).zip(&mut readers).for_each(|(key, it)| it.write_all(read(key).as_bytes()).unwrap());
             server.signal("-CONT");
-            readers.iter_mut().for_each(|reader| exchange(reader, b"", format!(":{bytes}\r\n").as_bytes()));
+            readers.iter_mut().for_each(|reader| exchange(reader, b"", b"$1\r\nv\r\n"));
         });
     }
 }
