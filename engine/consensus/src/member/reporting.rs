@@ -102,9 +102,7 @@ impl Member {
             // Report again sooner if this node has no lease, or if it or another node has not applied the latest view
             // yet.
             let is_calm = grant.is_some_and(|grant| !grant.lease.is_zero() && grant.settled.min(report.epoch) >= epoch);
-            // A primary cannot use a lease until it has loaded its files.
-            let is_primary = || self.known_view().node(self.0.plan.own).is_some_and(|own| own.primary.is_none());
-            if !is_calm || report.is_loading && is_primary() || !self.are_users_settled() {
+            if !is_calm || self.is_loading_as_primary(&report) || !self.are_users_settled() {
                 sleep(RETRY_DELAY.min(every)).await;
             } else if elapsed < every {
                 tokio::select! {
@@ -113,6 +111,11 @@ impl Member {
                 }
             }
         }
+    }
+
+    /// A primary cannot use a lease until it has loaded its files, and needs one soon afterwards.
+    fn is_loading_as_primary(&self, report: &Report) -> bool {
+        report.is_loading && self.known_view().node(self.0.plan.own).is_some_and(|own| own.primary.is_none())
     }
 
     pub(super) fn can_be_replaced(&self) -> bool {
