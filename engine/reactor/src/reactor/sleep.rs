@@ -8,6 +8,8 @@ use crate::reactor::periodic;
 const VIEW_POLL_US: u64 = 5_000;
 /// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
 const THREAD_POLL_US: u64 = 200;
+/// The longest sleep while a snapshot waits for its writer, which has megabytes left and may need this core's CPU.
+const THROTTLED_POLL_US: u64 = 1_000;
 /// The longest sleep while an account is filling up, or something waits for one.
 const PRESSURE_POLL_US: u64 = 1_000;
 
@@ -51,8 +53,10 @@ pub fn us_max(core: &Core) -> u64 {
 /// How soon the core has to look for something that does not wake it.
 #[inline(always)]
 fn poll_us(core: &Core) -> u64 {
-    if core.has_snapshot_work() || core.peers.is_connecting() || core.cache.scripts.awaits_lock() {
+    if core.peers.is_connecting() || core.cache.scripts.awaits_lock() {
         THREAD_POLL_US
+    } else if core.has_snapshot_work() {
+        if core.saver.is_throttled && core.snapshot_input.is_none() { THROTTLED_POLL_US } else { THREAD_POLL_US }
     } else if core.pressure.needs_polling || !core.grants.is_idle() {
         PRESSURE_POLL_US
     } else if core.receives_views() && core.doorbell.is_none() {

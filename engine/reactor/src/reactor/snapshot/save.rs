@@ -57,6 +57,8 @@ pub struct Saver {
     pub items_per_tick: usize,
     /// How long a snapshot waits for one SSD operation, in microseconds.
     pub ssd_timeout_us: u64,
+    /// The last slice was held back by the writer's backlog or the rate limit.
+    pub is_throttled: bool,
     stall: Stall,
     /// The snapshot's number and the bytes written when either last changed, and that time in microseconds.
     progress: ([u64; 2], u64),
@@ -95,6 +97,7 @@ impl Default for Saver {
         Saver {
             items_per_tick: ITEMS_PER_TICK,
             ssd_timeout_us: SSD_TIMEOUT_US,
+            is_throttled: false,
             stall: Stall::default(),
             progress: ([0; 2], 0),
             sink: None,
@@ -108,6 +111,7 @@ impl Saver {
     /// Serializes the next items of the current snapshot, if there is one. Returns true if more work is ready.
     #[cold]
     pub fn advance(&mut self, cache: &mut Cache, now_us: u64, do_writes_wait: bool) -> bool {
+        self.is_throttled = false;
         let (Some(number), Some(sink)) = (cache.shards.snapshot(), &mut self.sink) else { return false };
         if cache.saves.current() != Some(number) {
             // Another core or thread has aborted the snapshot.
@@ -152,6 +156,7 @@ impl Saver {
             cache.shards.end_snapshot();
             return false;
         }
+        self.is_throttled = progress == Progress::Throttled;
         let is_complete = progress == Progress::Done;
         if is_complete || cache.shards.observers.snapshot_pending_bytes() >= PIECES_BYTES {
             sink.put(number, cache.shards.observers.take_snapshot(), is_complete);
