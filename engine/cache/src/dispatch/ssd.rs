@@ -54,6 +54,7 @@ impl Cache {
             sending_bytes: if are_surveyed { sending_bytes as usize } else { 0 },
             is_full,
             is_short_of_memory: self.is_short_of_memory(),
+            reclaimed_items: self.shards.memory().reclaimed_items(),
         };
         self.shards.review_ssd_reads(room);
         let bytes_max = self.unwritten_bytes_max();

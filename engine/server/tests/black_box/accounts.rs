@@ -12,7 +12,7 @@ use std::{env, fs, thread};
 use cache::Account;
 use redis::{Connection, ConnectionLike};
 use rustix::fs::{CWD, Mode, mkfifoat};
-use testkit::{RawConnection, Server, exchange, path_text, query, run, wait_for_field, wait_until};
+use testkit::{RawConnection, Server, exchange, path_text, query, read_until, run, wait_for_field, wait_until};
 
 use crate::cluster::{self, Member};
 use crate::cluster_changes::StopOnDrop;
@@ -354,7 +354,7 @@ fn metadata(account: Account) {
 
 fn start_with_ssd(directory: &tempfile::TempDir) -> Server {
     let (path, size) = (path_text(directory.path()), (2 * limit_bytes()).to_string());
-    start(&["--l2-path", path, "--l2-index-path", path, "--l2-size", &size])
+    start(&["--l2-path", path, "--l2-index-path", path, "--l2-size", &size, "--l2-queue-us", "10000000"])
 }
 
 fn ssd(account: Account) {
@@ -381,7 +381,10 @@ fn a_client_burst_that_reads_large_values_from_the_ssd_stays_within_the_limit() 
             let read = |key: usize| format!("GETRANGE {key} -1 -1\r\n");
             (0..).zip(&mut readers).for_each(|(key, it)| it.write_all(read(key).as_bytes()).unwrap());
             server.signal("-CONT");
-            readers.iter_mut().for_each(|reader| exchange(reader, b"", b"$1\r\nv\r\n"));
+            let replies = Vec::from_iter(readers.iter_mut().map(|reader| read_until(reader, b"\r\n")));
+            let [found, dropped] = [b"$1\r\n", b"$0\r\n"].map(|it| replies.iter().filter(|reply| *reply == it).count());
+            // The writes that fill the server drop about 1 in 5,000 of these keys, whose fingerprints collide.
+            assert!(found + dropped == count && dropped <= 2, "{found} found, {dropped} dropped");
         });
     }
 }

@@ -590,7 +590,7 @@ impl Memory {
     }
 
     /// Records that reclaim has moved or removed since the start.
-    pub(crate) fn reclaimed_items(&self) -> u64 {
+    pub fn reclaimed_items(&self) -> u64 {
         let Statistics { evicted_items, compacted_items, kept_items, .. } = self.account.statistics;
         evicted_items + compacted_items + kept_items
     }

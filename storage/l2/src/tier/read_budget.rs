@@ -15,8 +15,13 @@ use super::{DiskOp, ReadId, Tier};
 
 /// Once the reads take the limit divided by this, the next one lets eviction make room first.
 const RESERVING_DIVISOR: usize = 8;
-/// The longest wait for that, in milliseconds: until eviction has begun, and until its items have been written.
-const EVICTION_MS_MAX: [u64; 2] = [10, 1000];
+/// The longest wait for that, in milliseconds.
+const EVICTION_MS_MAX: u64 = 1000;
+/// The wait ends earlier if this core has reclaimed nothing for this many reviews, and no evicted value is unwritten.
+const STALLED_REVIEWS: u64 = 10;
+/// A core that is already reading starts a further read only while all reads take at most the limit divided by this.
+/// The disk gains little from more, and their memory comes from evicted items.
+const PARALLEL_DIVISOR: usize = 3;
 /// A core that waits for room tries again within this time, in milliseconds.
 const RETRY_MS_MAX: u64 = 2;
 
@@ -31,6 +36,8 @@ pub struct ReadRoom {
     pub is_full: bool,
     /// The process is above its limit.
     pub is_short_of_memory: bool,
+    /// The number of items that this core has ever evicted or moved to free memory.
+    pub reclaimed_items: u64,
 }
 
 /// The state of one core's turns.
@@ -42,6 +49,8 @@ pub struct ReadBudget {
     /// The time of the last review, in Unix milliseconds, and the number of reviews.
     now_ms: u64,
     review_count: u64,
+    /// The last review that saw reclaim advance.
+    reclaim_review: u64,
     /// The tier that starts a read next, if two were asked at once.
     turn: usize,
     /// This core has admitted a read since it last found no room.
@@ -51,6 +60,9 @@ pub struct ReadBudget {
 impl ReadBudget {
     /// Call every millisecond while reads wait, once their memory has been charged.
     pub fn review(&mut self, core: usize, room: ReadRoom, now_ms: u64) {
+        if room.reclaimed_items != self.room.reclaimed_items {
+            self.reclaim_review = self.review_count;
+        }
         (self.core, self.room, self.now_ms, self.review_count) = (core + 1, room, now_ms, self.review_count + 1);
     }
 
@@ -76,7 +88,8 @@ impl ReadBudget {
         let is_wanted = ![0, self.core].contains(&refused_core)
             && totals.refused_ms.load(Relaxed).abs_diff(self.now_ms) <= RETRY_MS_MAX;
         let is_forced = is_urgent && is_idle;
-        if (is_full || is_wanted && self.has_had_turn) && !is_forced {
+        let has_enough = !is_idle && totals.reading_bytes.load(Relaxed) + bytes > bytes_max / PARALLEL_DIVISOR;
+        if (is_full || has_enough || is_wanted && self.has_had_turn) && !is_forced {
             return None;
         }
         let add = |reading_bytes: usize| {
@@ -101,10 +114,12 @@ impl ReadBudget {
     }
 
     fn start_reserved(&self, tier: &mut Tier, is_urgent: bool) {
-        let wait_ms = EVICTION_MS_MAX[usize::from(tier.admission.budget.unwritten_bytes() > 0)];
+        let is_writing = tier.admission.budget.unwritten_bytes() > 0;
         let is_due = |(review, since_ms, _): &mut (u64, u64, DiskOp)| {
-            let has_room = !self.room.is_short_of_memory || self.now_ms.abs_diff(*since_ms) >= wait_ms;
-            is_urgent || *review != self.review_count && has_room
+            let is_evicting = is_writing || self.review_count - self.reclaim_review.max(*review) < STALLED_REVIEWS;
+            let waits =
+                self.room.is_short_of_memory && is_evicting && self.now_ms.abs_diff(*since_ms) < EVICTION_MS_MAX;
+            is_urgent || *review != self.review_count && !waits
         };
         while let Some((.., op)) = tier.large_reads.reserved.pop_front_if(is_due) {
             tier.ops.push_back(op);

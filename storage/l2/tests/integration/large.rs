@@ -59,10 +59,10 @@ fn a_chunk_does_not_take_the_index_slot_of_another_item() {
     assert!(rig.get(&name) == Some(value(1, BYTES)));
 }
 
-/// Looks up five values, of which two fit into the budget, and completes the reads of their heads.
+/// Looks up five values, of which one core may read two at once, and completes the reads of their heads.
 fn with_waiting_reads() -> (Rig, [l2::ReadId; 5]) {
     let (mut rig, names) = (roomy(false), ["a", "b", "c", "d", "e"].map(|key| Name::new(0, key)));
-    rig.room.bytes_max = 2 * BYTES;
+    rig.room.bytes_max = 6 * BYTES;
     for name in &names {
         rig.offer(name, &value(1, BYTES), None, 1).unwrap();
         rig.settle();
@@ -92,6 +92,22 @@ fn reads_beyond_the_budget_wait_even_if_they_are_urgent() {
     }
     rig.settle();
     assert!(rig.tier.is_at_rest());
+}
+
+#[test]
+fn a_read_waits_for_eviction_while_it_advances_and_at_most_a_second() {
+    // The rig reviews twice in each millisecond.
+    for (evicting_ms, expected_ms) in [(0, 5), (300, 304), (5000, 1000)] {
+        let (mut rig, _) = with_waiting_reads();
+        let began_ms = rig.now_ms;
+        rig.room.is_short_of_memory = true;
+        let waited_ms = (0..10_000).find(|ms| {
+            (rig.now_ms, rig.room.reclaimed_items) = (began_ms + ms, evicting_ms.min(*ms));
+            rig.accept();
+            !rig.under_way.is_empty()
+        });
+        assert_eq!(waited_ms, Some(expected_ms));
+    }
 }
 
 #[test]
