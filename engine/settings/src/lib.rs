@@ -326,7 +326,8 @@ with_cache_settings! { define_settings {
         l2_write_rate: u64 = "0" in Memory { range: MIB..=LONG_MAX, zero: true }, AtStart;
 
         /// Microseconds that a read may be queued for the SSD before the key is treated as a miss. "auto" tolerates
-        /// bursts, and drops reads only while they arrive faster than the SSD serves them.
+        /// bursts, and drops reads only while they arrive faster than the SSD serves them. A read that has begun may
+        /// take this long too, and at least 0.5 s.
         l2_queue_us: Option<u32> = "auto" in QueueTime, AtStart;
 
         /// Maximum number of SSD reads in flight per core.

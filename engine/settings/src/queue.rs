@@ -3,7 +3,7 @@
 use cache::config::{InvalidValue, Kind, Unsigned};
 
 /// The valid range, in microseconds.
-const US: Unsigned<u32> = Unsigned(0..=1_000_000);
+const US: Unsigned<u32> = Unsigned(0..=10_000_000);
 
 /// Microseconds, or `None` for `auto`.
 pub(super) struct QueueTime;
@@ -44,6 +44,6 @@ mod tests {
             assert_eq!(QueueTime.parse(text), Ok(limit));
             assert_eq!(QueueTime.show(&limit), text);
         }
-        assert!(QueueTime.parse("1000001").is_err() && QueueTime.parse("2ms").is_err());
+        assert!(QueueTime.parse("10000001").is_err() && QueueTime.parse("2ms").is_err());
     }
 }

@@ -30,7 +30,7 @@ use crate::runtime::core_host::{CoreHost, log_approximation};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::start::{self, Banner, Listening};
 
-/// The timeout of an SSD read in flight.
+/// The timeout of an SSD read in flight, unless `l2-queue-us` is longer.
 const READ_US_MAX: u64 = 500_000;
 /// How long a multi-key command waits for all its keys to be read from the SSD.
 const TIMEOUT_US: u64 = BURST_US;
@@ -155,9 +155,7 @@ impl Worker {
         core.periodic.heartbeat = Arc::clone(&reporter.heartbeat);
         channels.connect(&mut core, common.primary(&live.settings()).is_some());
         if let Some(storage) = &common.storage {
-            let queue = live.settings().l2_queue_us.map_or(QueueLimit::Burst, |us| QueueLimit::Us(us.into()));
-            let reads_max = live.settings().l2_read_depth.into();
-            core.disk = Disk::new(storage.handles(), DiskLimits { queue, read_us_max: READ_US_MAX, reads_max });
+            core.disk = Disk::new(storage.handles(), disk_limits(&live.settings()));
         }
         core.cache.server_info_mut().config_file =
             live.file().map(|file| file.display().to_string()).unwrap_or_default();
@@ -245,6 +243,15 @@ fn bind_memory(cache: &mut Cache, territory: Territory, policy: NumaPolicy) -> R
     }
 }
 
+fn disk_limits(settings: &Settings) -> DiskLimits {
+    let queue_us = settings.l2_queue_us.map(u64::from);
+    DiskLimits {
+        queue: queue_us.map_or(QueueLimit::Burst, QueueLimit::Us),
+        read_us_max: READ_US_MAX.max(queue_us.unwrap_or(0)),
+        reads_max: settings.l2_read_depth.into(),
+    }
+}
+
 /// Sets the INFO fields that never change.
 fn describe(core: &mut Core, settings: &Settings, host: &HostLimits, kernel: &str, run_id: &str, started_us: u64) {
     let facts = core.cache.server_info_mut();
@@ -261,4 +268,16 @@ fn describe(core: &mut Core, settings: &Settings, host: &HostLimits, kernel: &st
 
 fn thread_id() -> u32 {
     u32::try_from(rustix::thread::gettid().as_raw_nonzero().get()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_queue_time_also_extends_the_reads_in_flight() {
+        for (l2_queue_us, read_us_max) in [(None, 500_000), (Some(2000), 500_000), (Some(5_000_000), 5_000_000)] {
+            assert_eq!(disk_limits(&Settings { l2_queue_us, ..Settings::default() }).read_us_max, read_us_max);
+        }
+    }
 }

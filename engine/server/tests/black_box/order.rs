@@ -137,7 +137,7 @@ fn a_full_sync_and_a_promotion_leave_a_state_of_that_order() {
 fn start_with_ssd() -> (Server, TempDir) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());
-    let tier = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "1gb", "--l2-queue-us", "1000000"];
+    let tier = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "1gb", "--l2-queue-us", "10000000"];
     (Server::start(&[&["--threads", "4", "--maxmemory", "256mb"], &tier[..]].concat()), directory)
 }
 

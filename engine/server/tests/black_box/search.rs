@@ -97,7 +97,7 @@ fn with_an_ssd_tier_the_index_has_exactly_the_keys_that_exist() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());
     let flags = ["--maxmemory", "48mb", "--l2-path", path, "--l2-size", "256mb", "--l2-index-path", path];
-    let flags = [&flags[..], &["--l2-queue-us", "1000000", "--threads", "4"], &SAVE].concat();
+    let flags = [&flags[..], &["--l2-queue-us", "10000000", "--threads", "4"], &SAVE].concat();
     let (server, mut client) = Server::start_in(directory.path(), &flags);
     // The documents go to the SSD before they have an index.
     for round in 0..5 {

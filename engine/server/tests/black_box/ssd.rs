@@ -9,7 +9,7 @@ use testkit::{Server, exchange, free_port, path_text, read_until, run, wait_unti
 
 const KEYS: u32 = 12_000;
 /// A memory limit that fits fewer than half of the keys.
-const SMALL_MEMORY: [&str; 4] = ["--maxmemory", "40mb", "--l2-queue-us", "1000000"];
+const SMALL_MEMORY: [&str; 4] = ["--maxmemory", "40mb", "--l2-queue-us", "10000000"];
 /// The most rounds in which `fill` stores keys again that a busy disk has dropped.
 const ROUNDS_MAX: usize = 20;
 

@@ -25,7 +25,7 @@ fn ssd_flags(directory: &Path) -> [&str; 12] {
         "--maxmemory",
         "40mb",
         "--l2-queue-us",
-        "1000000",
+        "10000000",
         "--l2-path",
         path,
         "--l2-index-path",

@@ -271,7 +271,8 @@ fn a_client_that_does_not_read_its_value_keeps_no_other_read_waiting() {
 #[ignore = "slow"]
 fn half_read_values_count_whole_against_further_reads() {
     let (directory, count, bytes) = (directory(), 24, 2 * BYTES);
-    let (server, mut client) = start(directory.path(), &["--l2-size", "2gb"]);
+    // A disk that other programs keep busy can take longer than the default allows.
+    let (server, mut client) = start(directory.path(), &["--l2-size", "2gb", "--l2-queue-us", "10000000"]);
     demote(&mut client, count, bytes);
     let (mut streams, mut peak_bytes) = (Vec::from_iter((0..count).map(|_| server.connect())), 0);
     std::thread::scope(|scope| {

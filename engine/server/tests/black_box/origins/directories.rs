@@ -150,7 +150,7 @@ fn a_get_falls_through_memory_and_ssd_and_no_old_value_returns() {
     (0..COUNT).for_each(|number| store.put(&number.to_string(), value(number).as_bytes()));
     let tier = store.path("tier");
     fs::create_dir(&tier).unwrap();
-    let flags = ["--maxmemory", "64mb", "--l2-size", "256mb", "--l2-queue-us", "1000000", "--l2-path"];
+    let flags = ["--maxmemory", "64mb", "--l2-size", "256mb", "--l2-queue-us", "10000000", "--l2-path"];
     let start = || store.server_with(&[&flags[..], &[path_text(&tier), "--l2-index-path", path_text(&tier)]].concat());
     let server = start();
     let mut client = server.client();
