@@ -63,6 +63,11 @@ pub enum ReplyMerge {
 }
 
 impl Caller {
+    /// The client's ID.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
     /// The selected database.
     pub fn database(&self) -> usize {
         self.database.into()

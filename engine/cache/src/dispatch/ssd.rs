@@ -41,7 +41,8 @@ impl Cache {
 
     /// Updates the room for reads of large values. Replies that can be sent refer to `sendable_bytes`, on all cores.
     /// Reads wait for those only while their clients `are_surveyed`, and so are disconnected if they stop reading.
-    pub fn review_ssd_reads(&mut self, sendable_bytes: u64, are_surveyed: bool) {
+    /// The `slow_bytes` among them delay only the reads of slow clients.
+    pub fn review_ssd_reads(&mut self, [sendable_bytes, slow_bytes]: [u64; 2], are_surveyed: bool) {
         let (limit_bytes, removed_bytes) = (self.memory_limit(), self.accounts.total(Account::RemovedValues));
         let sending_bytes = sendable_bytes.min(removed_bytes);
         // The reply that all others wait for is on a core that holds none of them.
@@ -49,9 +50,11 @@ impl Cache {
             && self.accounts.own[Account::RemovedValues] > 0;
         let is_blocked = is_full && self.shards.has_waiting_ssd_reads();
         self.fetches.blocked_since_us = is_blocked.then(|| self.fetches.blocked_since_us.unwrap_or(self.ssd_time_us()));
+        let sending_bytes = if are_surveyed { sending_bytes } else { 0 };
         let room = l2::ReadRoom {
             bytes_max: (limit_bytes / READING_DIVISOR) as usize,
-            sending_bytes: if are_surveyed { sending_bytes as usize } else { 0 },
+            sending_bytes: sending_bytes as usize,
+            slow_bytes: slow_bytes.min(sending_bytes) as usize,
             is_full,
             is_short_of_memory: self.is_short_of_memory(),
             reclaimed_items: self.shards.memory().reclaimed_items(),

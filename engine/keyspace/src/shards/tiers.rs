@@ -11,7 +11,7 @@
 //! - A promoted item keeps its value, TTL, flags and CAS number. WATCH does not see a change.
 
 use item::{Class, Key, KeyPlace, Keyspace, Record};
-use l1::{Item, Put, Value};
+use l1::{Growth, Item, Put, Value};
 use l2::{DiskOp, Fetched, LookUp, ReadId, Tier, WriteId};
 
 use super::Shards;
@@ -156,6 +156,11 @@ impl Shards {
     /// Updates the memory that those reads may take.
     pub fn review_ssd_reads(&mut self, room: l2::ReadRoom) {
         self.read_budget.review(self.core.index(), room, self.observers.clock_ms);
+    }
+
+    /// Marks those reads that do not wait for slow clients. `is_exempt` takes the ID of a read's key.
+    pub fn exempt_ssd_reads(&mut self, is_exempt: impl Fn(u64) -> bool) {
+        self.observers.tiers.iter_mut().for_each(|tier| tier.exempt_reads(&is_exempt));
     }
 
     /// Takes one of those reads, with its shard number. It has to be abandoned.
@@ -401,10 +406,10 @@ impl Shards {
             self.observers.tiers[shard].forget(key);
         }
         // Promote the item if clients must be told of expiries: a temporary copy leaves nothing in memory to expire.
-        let may_be_cold = |key| may_be_cold(key) && !self.observers.outbox.interest.needs_removals();
+        let may_be_cold = may_be_cold(key) && !self.observers.outbox.interest.needs_removals();
         let outcome = match found {
             Some((item, _)) if is_fully_expired(&item, now_ms) => ReadOutcome::Settled,
-            Some((item, true)) if may_be_cold(key) && (self.are_writes_paused || !self.doorkeeper.knows(key)) => {
+            Some((item, true)) if may_be_cold && !self.is_worth_promoting(key, &item) => {
                 self.cold_read.take(key, &item, shared.clone());
                 ReadOutcome::Settled
             }
@@ -424,6 +429,18 @@ impl Shards {
             None => ReadOutcome::Settled,
         };
         Some(FinishedRead { key, outcome })
+    }
+
+    /// True if an item that a read needs no more than a copy of was read recently, and memory has room for it.
+    fn is_worth_promoting(&mut self, id: u64, item: &l2::Item<'_>) -> bool {
+        if self.are_writes_paused || !self.doorkeeper.knows(id) {
+            return false;
+        }
+        let bytes = item.record.bytes().len() + item.value.map_or(0, <[u8]>::len);
+        // A replica evicts nothing, and demotes the item again by itself.
+        let fits = self.is_replica || self.memory.fits_after_eviction(Growth::of(bytes as u64), 0);
+        self.failed_promotions += u64::from(!fits);
+        fits
     }
 
     /// Makes the head of a large item readable.

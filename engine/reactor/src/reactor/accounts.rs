@@ -13,7 +13,7 @@
 //!
 //! Invariant: while anything waits, every core reviews its accounts each millisecond, so none acts on old figures.
 
-use cache::{Account, AccountBytes, Holder, Incident, LARGE_REPLY_BYTES, Session, Wait, WaitReason};
+use cache::{Account, AccountBytes, Holder, Incident, LARGE_REPLY_BYTES, Queue, Session, Wait, WaitReason};
 
 use crate::connection::window::Window;
 use crate::connection::{Connection, SCARCE_BYTES};
@@ -22,7 +22,7 @@ use crate::reactor::clients::buffers::Room;
 use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::{overdraft, stalls};
 use crate::reactor::core::Core;
-use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, MemoryLoad};
+use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, MemoryLoad, client_bit};
 
 /// The accounts are reviewed before their time if the connections' buffers have changed by this much.
 const REVIEW_AFTER_BYTES: usize = 128 * 1024;
@@ -156,7 +156,7 @@ impl Core {
             self.review_messages(own.in_transit_bytes + others.in_transit_bytes);
         let [has_many_removed, holds_removals, is_snapshot_full] = self.review_removed_values(&own, &others);
         if self.cache.has_tiers() {
-            self.cache.review_ssd_reads(own.sendable_bytes + others.sendable_bytes, has_many_removed);
+            self.review_ssd_reads(own.sendable_bytes + others.sendable_bytes, has_many_removed);
         }
         self.pressure.holders.is_pressed = [overflows, has_many_messages, has_many_removed];
         self.cache.shards.is_eviction_held = is_snapshot_full;
@@ -187,6 +187,19 @@ impl Core {
                     || self.cache.shards.has_waiting_ssd_reads())
             || self.cache.pubsub.ledger.held_bytes() > REVIEW_AFTER_BYTES
             || DRAINED.iter().any(is_filling);
+    }
+
+    /// Decides which reads of large values wait. Those for other clients do not wait for clients that read slowly.
+    fn review_ssd_reads(&mut self, sendable_bytes: u64, are_surveyed: bool) {
+        let Holdings { steady_bytes, steady_clients, largest, .. } = self.pressure.holders.of(Account::RemovedValues);
+        let is_slow = |id| steady_clients & client_bit(id) != 0;
+        // Many slow clients have to take turns, or their replies would grow until one of them is closed.
+        let excused_bytes =
+            (stalls::steady_bytes_max(&self.cache) / 2).max(if is_slow(largest.1) { largest.0 } else { 0 });
+        self.cache.review_ssd_reads([sendable_bytes, steady_bytes.min(excused_bytes)], are_surveyed);
+        if steady_bytes > 0 {
+            self.cache.shards.exempt_ssd_reads(|key| !self.waiters.has_only(Queue::Ssd(key), is_slow));
+        }
     }
 
     /// Whether the holders of messages are surveyed, whether their publishers wait, and whether all senders wait

@@ -4,6 +4,7 @@
 
 use std::io::{Read, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use redis::{Commands, Connection};
@@ -11,12 +12,15 @@ use tempfile::TempDir;
 use testkit::{Server, info_field, path_text, query, run, wait_for_field, wait_until};
 
 use crate::cluster::{Member, join};
+use crate::cluster_changes::StopOnDrop;
 use crate::ctl::ctl;
 
 const BYTES: usize = 4 << 20;
 /// More than the memory holds.
 const KEYS: usize = 32;
 const MEMORY_BYTES: u64 = 128 << 20;
+/// A disk that other programs keep busy can take longer than the default allows.
+const PATIENT: [&str; 2] = ["--l2-queue-us", "10000000"];
 
 /// A temporary directory under the target directory, because tmpfs may not support direct I/O.
 fn directory() -> TempDir {
@@ -268,11 +272,48 @@ fn a_client_that_does_not_read_its_value_keeps_no_other_read_waiting() {
 }
 
 #[test]
+fn a_client_that_reads_a_pipeline_slowly_keeps_no_other_read_waiting() {
+    let (directory, count, bytes) = (directory(), KEYS, BYTES);
+    let (server, mut client) = start(directory.path(), &PATIENT);
+    demote(&mut client, count + 4, bytes);
+    let (mut slow, is_done) = (server.connect(), AtomicBool::new(false));
+    slow.write_all(String::from_iter((0..count).map(|key| format!("GET {key}\r\n"))).as_bytes()).unwrap();
+    let mut read_slowly = || {
+        slow.read_exact(&mut [0; 16 << 10]).expect("the slow client stays connected");
+        std::thread::park_timeout(Duration::from_millis(50));
+    };
+    (0..20).for_each(|_| read_slowly());
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                read_slowly();
+            }
+        });
+        let _stop = StopOnDrop(&is_done);
+        // At this pace the pipeline takes minutes, which is longer than the timeout of `client`.
+        (count..count + 4).for_each(|key| assert!(client.get::<_, Vec<u8>>(key).unwrap() == value(key, bytes)));
+    });
+}
+
+#[test]
+fn repeated_reads_promote_nothing_that_eviction_cannot_make_room_for() {
+    let directory = directory();
+    let (_server, mut client) = start(directory.path(), &PATIENT);
+    demote(&mut client, KEYS, BYTES);
+    assert_eq!(run(&mut client, "CONFIG SET maxmemory-policy noeviction"), "ok");
+    for key in (0..KEYS).flat_map(|key| [key; 3]) {
+        assert!(client.get::<_, Vec<u8>>(key).unwrap() == value(key, BYTES));
+    }
+    let data_bytes = number(&mut client, "used_memory_dataset");
+    assert!((BYTES as u64..MEMORY_BYTES - BYTES as u64).contains(&data_bytes), "{data_bytes} bytes");
+    wait_until("INFO counts them", || number(&mut client, "l2_no_memory") > 0);
+}
+
+#[test]
 #[ignore = "slow"]
 fn half_read_values_count_whole_against_further_reads() {
     let (directory, count, bytes) = (directory(), 24, 2 * BYTES);
-    // A disk that other programs keep busy can take longer than the default allows.
-    let (server, mut client) = start(directory.path(), &["--l2-size", "2gb", "--l2-queue-us", "10000000"]);
+    let (server, mut client) = start(directory.path(), &[["--l2-size", "2gb"], PATIENT].concat());
     demote(&mut client, count, bytes);
     let (mut streams, mut peak_bytes) = (Vec::from_iter((0..count).map(|_| server.connect())), 0);
     std::thread::scope(|scope| {

@@ -5,8 +5,10 @@
 //!   head read --> waiting --it fits beside the values being read or sent--> reserved --evicted for--> running
 //! ```
 //!
-//! Invariant: a read waits only for another read, for a reply that is being sent, or for eviction. So a value above the
-//! limit is read alone.
+//! Invariants
+//! - A read waits only for another read, for a reply that is being sent, or for eviction. So a value above the limit is
+//!   read alone.
+//! - The replies in `ReadRoom::slow_bytes` delay only the reads of slow clients. Other reads overtake those.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,6 +34,8 @@ pub struct ReadRoom {
     pub bytes_max: usize,
     /// The size of those that are being sent, on all cores.
     pub sending_bytes: usize,
+    /// The part of `sending_bytes` that goes to slow clients, and that exempt reads do not wait for.
+    pub slow_bytes: usize,
     /// Values that cannot be sent yet leave no room for any read.
     pub is_full: bool,
     /// The process is above its limit.
@@ -78,12 +82,16 @@ impl ReadBudget {
 
     fn admit_next(&mut self, tiers: &mut [Tier], is_urgent: bool) -> Option<()> {
         let is_idle = tiers.iter().all(|tier| tier.reading_bytes() == 0);
-        let turns = (self.turn..self.turn + tiers.len()).map(|at| at % tiers.len());
-        let firsts = turns.filter_map(|at| Some((at, tiers[at].large_reads.waiting.front()?.order)));
-        self.turn = firsts.min_by_key(|(_, order)| *order)?.0;
+        let ReadRoom { bytes_max, sending_bytes, slow_bytes, is_full, .. } = self.room;
+        let admits_all = is_urgent || slow_bytes == 0 || sending_bytes < bytes_max / 2;
+        let firsts = (self.turn..self.turn + tiers.len()).map(|at| at % tiers.len()).filter_map(|at| {
+            let mut waiting = tiers[at].large_reads.waiting.iter().enumerate();
+            waiting.find(|(_, it)| admits_all || it.is_exempt).map(|(place, it)| (at, place, it.order, it.bytes))
+        });
+        let (turn, place, _, bytes) = firsts.min_by_key(|(_, _, order, _)| *order)?;
+        self.turn = turn;
         let Tier { large_reads, ops, admission, .. } = &mut tiers[self.turn];
-        let (totals, bytes) = (admission.budget.totals(), large_reads.waiting.front()?.bytes);
-        let ReadRoom { bytes_max, sending_bytes, is_full, .. } = self.room;
+        let totals = admission.budget.totals();
         let refused_core = totals.refused_core.load(Relaxed);
         let is_wanted = ![0, self.core].contains(&refused_core)
             && totals.refused_ms.load(Relaxed).abs_diff(self.now_ms) <= RETRY_MS_MAX;
@@ -93,7 +101,7 @@ impl ReadBudget {
             return None;
         }
         let add = |reading_bytes: usize| {
-            let held_bytes = reading_bytes + sending_bytes;
+            let held_bytes = reading_bytes + sending_bytes - slow_bytes;
             (is_forced || held_bytes == 0 || held_bytes + bytes <= bytes_max).then_some(reading_bytes + bytes)
         };
         let Ok(reading_bytes) = totals.reading_bytes.try_update(Relaxed, Relaxed, add) else {
@@ -103,7 +111,7 @@ impl ReadBudget {
             return None;
         };
         let _ = totals.refused_core.compare_exchange(self.core, 0, Relaxed, Relaxed);
-        let WaitingRead { read, op, .. } = large_reads.waiting.pop_front()?;
+        let WaitingRead { read, op, .. } = large_reads.waiting.remove(place)?;
         large_reads.running.push((read, bytes));
         match self.review_count > 0 && reading_bytes + bytes > bytes_max / RESERVING_DIVISOR {
             true => large_reads.reserved.push_back((self.review_count, self.now_ms, op)),
@@ -144,6 +152,13 @@ impl Tier {
         !self.large_reads.waiting.is_empty() || !self.large_reads.reserved.is_empty()
     }
 
+    /// Marks the waiting reads that are not for slow clients. `is_exempt` takes the ID of a read's key.
+    pub fn exempt_reads(&mut self, is_exempt: impl Fn(u64) -> bool) {
+        let mut waiting = std::mem::take(&mut self.large_reads.waiting);
+        waiting.iter_mut().for_each(|it| it.is_exempt = self.awaited(it.read).is_none_or(&is_exempt));
+        self.large_reads.waiting = waiting;
+    }
+
     /// Takes a read that waits for room. The caller withdraws it.
     pub fn take_waiting_read(&mut self) -> Option<ReadId> {
         self.large_reads.waiting.pop_front().map(|it| it.read)
@@ -161,7 +176,8 @@ impl Tier {
             true => self.ops.push_back(op),
             false => {
                 let waiting = &mut self.large_reads.waiting;
-                waiting.insert(waiting.partition_point(|it| it.order <= order), WaitingRead { read, order, bytes, op });
+                let read = WaitingRead { read, order, bytes, is_exempt: false, op };
+                waiting.insert(waiting.partition_point(|it| it.order <= order), read);
             }
         }
     }
@@ -191,5 +207,7 @@ struct WaitingRead {
     order: u64,
     /// The length of the value.
     bytes: usize,
+    /// It is known to be for a client that is not slow.
+    is_exempt: bool,
     op: DiskOp,
 }

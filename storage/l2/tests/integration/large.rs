@@ -111,6 +111,18 @@ fn a_read_waits_for_eviction_while_it_advances_and_at_most_a_second() {
 }
 
 #[test]
+fn only_exempt_reads_pass_the_replies_to_slow_clients() {
+    let (mut rig, reads) = with_waiting_reads();
+    (rig.room.sending_bytes, rig.room.slow_bytes) = (6 * BYTES, 6 * BYTES);
+    assert!(rig.settle().is_empty());
+    let exempt = rig.tier.awaited(reads[3]);
+    rig.tier.exempt_reads(|key| Some(key) == exempt);
+    assert_eq!(Vec::from_iter(rig.settle().into_iter().map(|(read, _)| read)), [reads[3]]);
+    (rig.room.sending_bytes, rig.room.slow_bytes) = (BYTES, BYTES);
+    assert_eq!(rig.settle().len(), 4);
+}
+
+#[test]
 fn tiers_share_one_budget_and_take_turns() {
     let (rigs, reads): (Vec<_>, Vec<_>) = (0..3).map(|_| with_waiting_reads()).unzip();
     let (mut tiers, mut budget) = (Vec::from_iter(rigs.into_iter().map(|rig| rig.tier)), l2::ReadBudget::default());

@@ -10,7 +10,7 @@ use crate::connection::{CloseReason, Connection};
 use crate::reactor::clients::stalls;
 use crate::reactor::clients::survey::GROWTH_DIVISOR;
 use crate::reactor::core::Core;
-use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings};
+use crate::reactor::cores::loads::{HELD_ACCOUNTS, Holdings, client_bit};
 
 /// Publishers that have been told to wait stop within so many surveys.
 const RISES_MAX: u32 = 4;
@@ -57,8 +57,10 @@ fn find(core: &mut Core, account: Account) -> (Vec<(u64, u32)>, Holdings) {
         }
         found.push((bytes, index));
         let client_id = connection.client.map_or(0, |client| core.cache.session(client).id());
-        let steady_bytes = if connection.reading.is_some_and(|it| it.is_steady()) { bytes } else { 0 };
-        own.add(Holdings { count: 1, bytes, steady_bytes, largest: (bytes, client_id), has_waiters: false });
+        let is_steady = connection.reading.is_some_and(|it| it.is_steady());
+        let (steady_bytes, steady_clients) = if is_steady { (bytes, client_bit(client_id)) } else { (0, 0) };
+        let largest = (bytes, client_id);
+        own.add(Holdings { count: 1, bytes, steady_bytes, steady_clients, largest, has_waiters: false });
     }
     own.has_waiters = WaitReason::of(account).is_some_and(|it| core.waiting.has_job(it, &mut core.connections));
     (found, own)

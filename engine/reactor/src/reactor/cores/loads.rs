@@ -34,6 +34,8 @@ pub struct Holdings {
     pub bytes: u64,
     /// The part of `bytes` that belongs to clients who read steadily.
     pub steady_bytes: u64,
+    /// Those clients, each as its `client_bit`.
+    pub steady_clients: u128,
     /// What the largest holder has, and its ID.
     pub largest: (u64, u64),
     /// A request waits for the account.
@@ -46,9 +48,15 @@ impl Holdings {
         self.count += other.count;
         self.bytes += other.bytes;
         self.steady_bytes += other.steady_bytes;
+        self.steady_clients |= other.steady_clients;
         self.largest = self.largest.max(other.largest);
         self.has_waiters |= other.has_waiters;
     }
+}
+
+/// A client's bit in a set of clients. One in 128 others has the same.
+pub fn client_bit(id: u64) -> u128 {
+    1 << (id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 57)
 }
 
 /// What a core tells the others about its memory. Each figure is summed over the cores.

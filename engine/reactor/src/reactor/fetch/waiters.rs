@@ -112,6 +112,11 @@ impl Waiters {
         !self.have_all_run() && self.queues.contains_key(&queue)
     }
 
+    /// True if requests are in `queue`, and `matches` accepts the client ID of each.
+    pub fn has_only(&self, queue: Queue, matches: impl Fn(u64) -> bool) -> bool {
+        self.queues.get(&queue).is_some_and(|waiters| waiters.iter().all(|it| matches(it.target.caller.id())))
+    }
+
     /// Bytes allocated for the waiting requests.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
