@@ -16,7 +16,7 @@ use super::writes::Write;
 
 /// The filler keys of one transaction.
 const BATCH_KEYS: usize = 16;
-/// Enough to write about three times `maxmemory`.
+/// Enough to write over twice `maxmemory`.
 const BATCHES_MAX: usize = 1500;
 
 /// In a seed with eviction, writes filler keys until the primary evicts.

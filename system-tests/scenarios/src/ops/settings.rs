@@ -225,7 +225,8 @@ impl Settings {
         self.has_clients = (has_clients || needs_clients) && self.large_bytes == 0;
         let can_evict = self.large_bytes == 0 && self.nodes.iter().all(|node| node.is_pinion() && !node.has_ssd);
         if needs_eviction || (evicts && can_evict) {
-            (self.volatile_policy, self.maxmemory_bytes) = (Some(policy), 32 * MIB);
+            // At 32 MiB, a debug build may hold so few filler keys that a backlog and a snapshot evict them all.
+            (self.volatile_policy, self.maxmemory_bytes) = (Some(policy), 40 * MIB);
             self.nodes.iter_mut().for_each(|node| node.has_ssd = false);
         }
         self
