@@ -17,7 +17,7 @@
 //! - I5 A region's generation changes before it is written again. Every frame's checksum covers its generation and
 //!   offset.
 //! - I6 A region is not reused while it is being read or its items are being moved.
-//! - I7 An item that changed while it was being read is not loaded back into memory.
+//! - I7 An item that changed or was dropped while it was being read is not loaded back into memory.
 //! - I8 A flush invalidates everything at once, by incrementing a counter (the epoch) that each frame must match.
 //! - I12 Two processes never encrypt with the same key, even if both continue from the same file.
 //! - A miss is always correct; a stale value never is.

@@ -193,8 +193,11 @@ impl Tier {
         (lag_bytes.div_ceil(self.geometry.region_bytes as usize) + Kind::ALL.len()) as u64
     }
 
-    /// The item of a complete assembly, if it is still valid.
-    pub(super) fn assembled(&self, Assembly { epoch, record, value, .. }: Assembly, now_ms: u64) -> Option<LargeItem> {
-        Some(LargeItem { record, value: value.into() }).filter(|it| self.is_alive(epoch, it.item().record, now_ms))
+    /// The item of a complete assembly, if it is still valid and reclaim has dropped none of its chunks.
+    pub(super) fn assembled(&self, assembly: Assembly, now_ms: u64) -> Option<LargeItem> {
+        let Assembly { id, epoch, version, length, record, value } = assembly;
+        let is_whole = chunk_ids(id, version, length).all(|id| self.holds(id));
+        let item = LargeItem { record, value: value.into() };
+        (is_whole && self.is_alive(epoch, item.item().record, now_ms)).then_some(item)
     }
 }

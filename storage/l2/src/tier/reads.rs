@@ -27,8 +27,8 @@ pub enum Fetched<'a> {
     Hit {
         /// The item.
         item: Item<'a>,
-        /// Whether the item may be loaded back into memory: true unless it changed, or the read was abandoned,
-        /// meanwhile.
+        /// Whether the item may be loaded back into memory: true unless it changed or was dropped, or the read was
+        /// abandoned, meanwhile.
         promotes: bool,
     },
     /// The last chunk of an item has arrived, and the item has not changed meanwhile.
@@ -240,6 +240,8 @@ impl Tier {
         bytes: Option<&'a mut [u8]>,
         now_ms: u64,
     ) -> Fetched<'a> {
+        // An item that reclaim has dropped meanwhile must not come back, since a scan may have found it missing.
+        ended.promotes &= self.holds(ended.id);
         let ItemRead { id, slot, generation, keyspace, promotes, .. } = ended;
         if self.joinable.get(&id) == Some(&read) {
             self.joinable.remove(&id);

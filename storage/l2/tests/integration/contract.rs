@@ -106,6 +106,18 @@ fn r1_i7_an_item_deleted_during_its_read_is_not_promoted() {
     assert_eq!(rig.get(&name), None);
 }
 
+/// Regression: the read brought back a key that a scan had found missing.
+#[test]
+fn i7_an_item_that_reclaim_drops_during_its_read_is_not_promoted() {
+    let (mut rig, name) = (Rig::new(small()), name(0));
+    rig.offer(&name, OLD, None, 1).unwrap();
+    rig.write_all();
+    let read = rig.begin(&name);
+    churn(&mut rig, 3, |rig| end_others(rig, read));
+    assert_eq!(rig.end_read(read, End::Whole), Given::Value { value: OLD.into(), promotes: false });
+    assert_eq!(rig.get(&name), None);
+}
+
 #[test]
 fn r2_i4_an_old_read_leaves_the_new_value_alone() {
     for end in [End::Whole, End::Failed(0), End::Rotten(77)] {

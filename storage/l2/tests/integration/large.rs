@@ -191,6 +191,30 @@ fn a_change_or_damage_at_any_chunk_of_a_read_gives_a_miss() {
     }
 }
 
+/// Regression: the read brought back a key that a scan had found missing.
+#[test]
+fn i7_a_value_that_loses_a_chunk_during_its_read_stays_dropped() {
+    let hits = Vec::from_iter((0..900).step_by(20).map(|others| {
+        let (mut rig, name) = with_value(false);
+        rig.settle();
+        rig.begin(&name);
+        for _ in 0..3 {
+            rig.end(0, End::Whole);
+            rig.accept();
+        }
+        let last_read = rig.under_way.pop().unwrap();
+        for number in 0..others {
+            let _ = rig.offer(&Name::new(0, &number.to_string()), &[0; 30_000], None, 1);
+            rig.settle();
+        }
+        rig.under_way.push(last_read);
+        let is_hit = matches!(rig.end(0, End::Whole), Some((_, Given::Value { .. })));
+        assert_eq!(is_hit, rig.get(&name).is_some(), "after {others} other items");
+        is_hit
+    }));
+    assert!(hits.contains(&true) && hits.contains(&false));
+}
+
 #[test]
 fn rewritten_values_are_never_mixed_while_regions_are_reused() {
     let (mut rig, mut hits) = (roomy(false), 0);
