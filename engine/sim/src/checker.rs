@@ -78,6 +78,8 @@ struct Known {
     floors: BTreeMap<Key, Moment>,
     /// Operations that may have run, or may still run, without a reply.
     unknown_ops: Vec<Part>,
+    /// Those of them that belong to a transaction, which keeps the time of its start while it waits for the SSD.
+    frozen_ops: Vec<Part>,
     /// When the server closed the connection; nothing runs for it afterwards.
     left_at: Option<Moment>,
     unknown_flushes: BTreeSet<u8>,
@@ -165,6 +167,9 @@ impl Checker {
         }
         if *command == Command::FlushAll {
             known.unknown_flushes.extend(0..DATABASE_COUNT as u8);
+        }
+        if self.layout.has_ssd() && matches!(command, Command::Ran(..)) {
+            known.frozen_ops.extend(parts::unknown_ops(command));
         }
         known.unknown_ops.extend(parts::unknown_ops(command));
     }
@@ -376,9 +381,13 @@ impl Known {
     /// True if a command with an unknown outcome may have made this change.
     fn may_have_changed(&self, history: &History, key: &Key, at: Moment, rules: Rules) -> bool {
         let before = [at - 1, history.before(at)].map(|before| history.state(key, before));
-        let (after, rules) = (history.state(key, at), at_time(history, at, rules));
-        let may_change = |part: &Part| before.iter().any(|before| part.may_change(key, (before, after), rules));
-        self.unknown_ops.iter().any(may_change)
+        let after = history.state(key, at);
+        let may_change = |part: &Part, clock_at: Moment| {
+            let rules = at_time(history, clock_at, rules);
+            before.iter().any(|before| part.may_change(key, (before, after), rules))
+        };
+        self.unknown_ops.iter().any(|part| may_change(part, at))
+            || self.frozen_ops.iter().any(|part| history.turns(self.floor, at).any(|start| may_change(part, start)))
     }
 
     /// Records operations that may or may not have run.
