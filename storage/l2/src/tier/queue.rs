@@ -234,7 +234,7 @@ impl Tier {
             }
         }
         // The last frames of an item do not fill their buffer, and no others may follow.
-        if self.writing.is_empty() || at == self.queue.items.len() && at > 0 {
+        if self.writing.is_empty() || at == self.queue.items.len() {
             [Kind::Normal, Kind::ShortLived].into_iter().for_each(|kind| self.send(kind));
         }
     }
