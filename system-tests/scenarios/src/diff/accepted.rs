@@ -256,7 +256,7 @@ fn float_digits(command: &Command, ours: &mut Reply, theirs: &mut Reply) {
         visit(ours, theirs, &mut |ours, theirs| {
             // Valkey's ZSCAN prints the scores of a large sorted set with another function.
             let is_long = theirs.text.len() >= f64::DIGITS as usize
-                && (theirs.text.contains(&b'.') || ours.text.contains(&b'e'))
+                && (theirs.text.contains(&b'.') || ours.text.contains(&b'e') || ours.text.len() == theirs.text.len())
                 || command.is_one_of("ZSCAN");
             if (is_long || ours.text == b"-0" || theirs.text == b"-0")
                 && ours.number::<f64>().is_some_and(|x| Some(x) == theirs.number())
@@ -355,6 +355,7 @@ mod tests {
             ("LPOP k x", "-ERR syntax error", "-ERR value is out of range", false),
             ("ZSCORE k m", ",152.765864635282", ",152.76586463528201", true),
             ("ZSCORE k m", ",152.765864635283", ",152.76586463528201", false),
+            ("ZSCORE k m", ",22285875913533950000000", ",22285875913533948000000", true),
             ("ZSCORE k m", ",1.0", ",1", false),
             ("HTTL k FIELDS 1 f", ":1", "-ERR syntax error", false),
         ] {
