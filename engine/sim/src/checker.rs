@@ -32,8 +32,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use cache::DATABASE_COUNT;
 
-pub use self::parts::REPLY_TOO_LARGE;
 use self::parts::{Part, Plan};
+pub use self::parts::{REPLY_TOO_LARGE, is_too_large};
 use self::pause::Pauses;
 use crate::change_log::ChangeLog;
 use crate::command::{Command, Key, KeyOp};

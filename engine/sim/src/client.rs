@@ -160,8 +160,8 @@ impl Client {
         let must_be_refused = is_stranger && self.password.is_none();
         let conversation = Conversation::new(link, must_be_refused, self.workload.may_be_refused());
         let conversation = conversation.in_parts(self.workload.has_parts());
-        self.conversation =
-            Some(if is_memcached { conversation.in_memcached(self.workload.may_be_truncated()) } else { conversation });
+        let conversation = conversation.with_reply_limit(self.workload.may_be_truncated());
+        self.conversation = Some(if is_memcached { conversation.in_memcached() } else { conversation });
         self.outbox.clear();
         (self.has_finished, self.ends_after) = (false, false);
         self.workload.reconnect();

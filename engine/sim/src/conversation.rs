@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use reactor::STALL_US;
 
-use crate::checker::{Checker, Lane, shown_reply};
+use crate::checker::{Checker, Lane, is_too_large, shown_reply};
 use crate::command::{Command, Key, KeyOp};
 use crate::coverage::Coverage;
 use crate::history::Moment;
@@ -151,8 +151,14 @@ impl Conversation {
     }
 
     /// Marks the client as a memcached client.
-    pub fn in_memcached(mut self, may_be_truncated: bool) -> Conversation {
-        (self.is_memcached, self.may_be_truncated) = (true, may_be_truncated);
+    pub fn in_memcached(mut self) -> Conversation {
+        self.is_memcached = true;
+        self
+    }
+
+    /// Sets whether the output buffer limit may reject a long reply.
+    pub fn with_reply_limit(mut self, may_be_truncated: bool) -> Conversation {
+        self.may_be_truncated = may_be_truncated;
         self
     }
 
@@ -633,7 +639,7 @@ impl Conversation {
                 fails("ERR Protocol error")
             }
             Command::Wrong(_, error) => fails(error),
-            Command::Any(_) => !matches!(reply, Reply::Error(_)),
+            Command::Any(_) => !matches!(reply, Reply::Error(_)) || self.may_be_truncated && is_too_large(reply),
             Command::Flush(_) => says("OK"),
             // The checker verifies these.
             Command::One(..) | Command::Mget(_) | Command::Mset(_) | Command::Delete(..) | Command::Exists(_) => true,

@@ -428,7 +428,7 @@ pub(super) fn listed(note: &Note) -> Option<BTreeSet<Bytes>> {
 }
 
 /// True if a reply was refused for its length.
-fn is_too_large(reply: &Reply) -> bool {
+pub fn is_too_large(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(REPLY_TOO_LARGE))
 }
 
