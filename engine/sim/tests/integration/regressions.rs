@@ -163,3 +163,11 @@ fn a_reset_right_after_the_accept_is_noticed() {
 fn a_rejected_set_is_answered_after_its_delete() {
     check_in(World::Cores, 230_341_725, 3_000);
 }
+
+/// Two false alarms: an unanswered transaction set a TTL from the time before it waited for the SSD, and the output
+/// buffer limit rejected the reply to CLIENT LIST.
+#[test]
+fn a_late_ttl_and_a_rejected_client_list_cause_no_false_alarm() {
+    check_in(World::BadSsd, 12_154_845, 3_000);
+    check_in(World::BadSsd, 1_451_158_220, 3_000);
+}

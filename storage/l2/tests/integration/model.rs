@@ -11,6 +11,8 @@ use l2::{DiskOp, Geometry, LookUp, PieceWrite, ReadId, Stats};
 
 /// The default number of simulation runs; PINION_SEEDS overrides it.
 const SEEDS: u64 = 300;
+/// Regression: the last item of the queue stayed in an open buffer.
+const LAST_QUEUED_SEED: u64 = 1_147_802_828;
 const STEPS: usize = 3000;
 const KEYS: usize = 60;
 
@@ -236,7 +238,7 @@ impl World {
 fn no_read_returns_a_stale_value() {
     let mut all = Stats::default();
     let mut values_seen = 0;
-    for seed in testkit::seeds(SEEDS) {
+    for seed in testkit::seeds(SEEDS).chain([LAST_QUEUED_SEED]) {
         let mut world = World::new(seed);
         let run = std::panic::AssertUnwindSafe(|| {
             (0..STEPS).for_each(|_| world.step());
