@@ -20,6 +20,8 @@ use crate::persistence::key_file;
 
 /// The indexes may take at most `maxmemory` divided by this.
 const INDEX_DIVISOR: u64 = 2;
+/// With less memory than this beside the indexes, the process and the write buffers leave almost none for items.
+const REST_BYTES_MIN: u64 = 48 << 20;
 
 /// The decisions for one start, shared by all shards.
 pub struct Start<'a> {
@@ -89,6 +91,13 @@ impl Start<'_> {
             return Err(format!(
                 "--l2-size: its index takes {} MiB, more than half of maxmemory; raise --maxmemory or --l2-item-size, \
                  or lower --l2-size",
+                index_bytes >> 20
+            ));
+        }
+        if index_bytes > settings.maxmemory / 8 && settings.maxmemory - index_bytes < REST_BYTES_MIN {
+            warnings.push(format!(
+                "the SSD tier's index takes {} MiB of maxmemory, so writes may get -OOM; raise maxmemory, or reset the \
+                 tier with a larger l2-item-size or a smaller l2-size",
                 index_bytes >> 20
             ));
         }

@@ -398,6 +398,14 @@ fn too_little_disk_space_is_reported() {
     assert!(refused.stderr.contains("MiB, not for 52428800; lower it"), "{}", refused.stderr);
 }
 
+#[test]
+fn an_index_that_leaves_no_memory_for_items_is_reported() {
+    let directory = directory();
+    let path = path_text(directory.path());
+    let flags = ["--maxmemory", "64mb", "--l2-path", path, "--l2-index-path", path, "--l2-size", "512mb"];
+    Server::start(&[&flags[..], &["--l2-item-size", "256"]].concat()).log_line("so writes may get -OOM");
+}
+
 /// A failing disk must be logged, and its shard's index must not stay in shared memory after the server exits.
 #[test]
 fn a_failing_disk_is_disabled_and_logged() {
