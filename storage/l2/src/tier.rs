@@ -599,8 +599,12 @@ impl Tier {
 
     /// True if no read or write is in flight and nothing is buffered.
     pub fn is_at_rest(&self) -> bool {
-        let is_quiet =
-            self.reads.is_empty() && self.writing.is_empty() && self.pending.is_empty() && self.queue.is_empty();
+        let is_quiet = self.reads.is_empty() && !self.has_unwritten_items();
         is_quiet && self.pins.iter().all(|pins| *pins == 0) && self.ops.is_empty()
+    }
+
+    /// True if items are in the queue, in a write buffer or being written.
+    pub fn has_unwritten_items(&self) -> bool {
+        !self.writing.is_empty() || !self.pending.is_empty() || !self.queue.is_empty()
     }
 }

@@ -27,6 +27,23 @@ fn fill_up_to(rig: &mut Rig, left: u64) {
     }
 }
 
+/// Regression: eviction moved or dropped items that the copy had yet to reach, so a restart lacked them.
+#[test]
+fn nothing_is_evicted_while_a_shutdown_copies_memory_to_the_ssd() {
+    for is_stopping in [false, true] {
+        let mut rig = small("allkeys-s3fifo");
+        let _disk = Disk::under(rig.cache());
+        fill_up_to(&mut rig, 1 << 20);
+        let count = rig.cache().shards.key_count();
+        if is_stopping {
+            rig.cache().shards.spill(&mut cache::SpillCursor::default());
+        }
+        rig.cache().charge(4 << 20);
+        (0..10).for_each(|_| _ = rig.cache().maintain());
+        assert_eq!(rig.cache().shards.key_count() == count, is_stopping);
+    }
+}
+
 /// Regression: the write buffers took all that the program had left of the limit, and SET failed.
 #[test]
 fn a_stalled_ssd_does_not_make_writes_fail() {

@@ -128,7 +128,8 @@ pub struct Shards {
     memory: Memory,
     /// Since when an SSD tier has been behind with its writes, in Unix milliseconds.
     ssd_behind_since_ms: Option<u64>,
-    /// Background eviction waits, because a snapshot or unsent replies would keep the evicted values.
+    /// Background eviction waits, because a snapshot or unsent replies would keep the evicted values, or because of a
+    /// shutdown.
     pub is_eviction_held: bool,
     /// With an SSD tier: a snapshot or an AOF is being loaded, which pauses while the tier is behind.
     pub is_loading: bool,

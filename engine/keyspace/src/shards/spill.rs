@@ -34,6 +34,8 @@ impl Shards {
         if at.round > 1 || tiers.is_empty() || *is_replica {
             return false;
         }
+        // Eviction could move an item into the round that has passed, or offer it to a tier that is busy with the copy.
+        self.is_eviction_held = true;
         let (mut is_behind, mut visited_count, mut refused_count) = (false, 0, 0);
         let next = shards[at.shard].store().visit(item::Keyspace(at.keyspace), at.cursor, SPILLED_AT_ONCE, |removed| {
             if is_behind || removed.was_used != (at.round == 0) {
@@ -66,6 +68,16 @@ impl Shards {
             (at.shard, at.round) = (0, at.round + 1);
         }
         true
+    }
+
+    /// True once `spill` has been called on a core with SSD tiers.
+    pub fn is_spilling(&self) -> bool {
+        self.observers.tiers.first().is_some_and(Tier::is_stopping)
+    }
+
+    /// True until the tiers have written all the items that they have taken.
+    pub fn has_unwritten_items(&self) -> bool {
+        self.observers.tiers.iter().any(Tier::has_unwritten_items)
     }
 
     /// The items in memory that `spill` has not reached.

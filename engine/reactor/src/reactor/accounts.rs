@@ -159,7 +159,7 @@ impl Core {
             self.review_ssd_reads(own.sendable_bytes + others.sendable_bytes, has_many_removed);
         }
         self.pressure.holders.is_pressed = [overflows, has_many_messages, has_many_removed];
-        self.cache.shards.is_eviction_held = is_snapshot_full;
+        self.cache.shards.is_eviction_held = is_snapshot_full || self.cache.shards.is_spilling();
         self.buffers.room = self.room(reply_bytes);
         self.cache.lacks_reply_memory = self.buffers.room.spare_bytes == 0;
         self.mesh.pool.set_scarce(self.buffers.is_crowded());

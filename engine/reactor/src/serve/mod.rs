@@ -119,7 +119,7 @@ fn spill<R: Ring>(reactor: &mut Reactor<R, HostClock>) -> Result<Vec<(usize, Tie
     reactor.core().cache.shards.observers.write_tiers();
     tick(reactor, Wait::No)?;
     while !reactor.core().cache.shards.is_lent() {
-        if reactor.core().disk.is_idle() && reactor.core().cache.shards.ssd_transit_bytes()[0] == 0 {
+        if reactor.core().disk.is_idle() && !reactor.core().cache.shards.has_unwritten_items() {
             if let Some(count @ 1..) = evictions(reactor.core()).zip(evicted_before).map(|(now, before)| now - before) {
                 tracing::warn!(
                     "SSD tier: core {core} has dropped {count} items during the shutdown, because the file of a shard \
