@@ -34,6 +34,8 @@ const CONNECTION_BYTES: usize = size_of::<Connection>() + size_of::<Session>() +
 const CROWDED_DIVISOR: u64 = 32;
 /// The windows of a core's connections together, while an account that they fill is full.
 const SCARCE_WINDOW_BYTES: usize = 256 * 1024;
+/// Until then, they shrink by at most this factor as the account of replies fills.
+const WINDOW_DIVISOR_MAX: u64 = 8;
 /// With this much unsent output, a client may be paused in the middle of a batch.
 const LARGE_OUTPUT_BYTES: usize = 128 * 1024;
 /// The least that a throttled client receives at once, however many there are.
@@ -144,8 +146,9 @@ impl Core {
         let (accounts, pressure) = (&self.cache.accounts, &mut self.pressure);
         pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
         pressure.others_waiting_bytes = others.waiting_bytes;
-        // Each request that waits for its grant would keep a spare, whose pages no account has.
-        if pressure.has_waiting_requests {
+        // Each request that waits for its grant would keep a spare, whose pages no account has. The buffers that paused
+        // clients free would become spares too, and add to a burst of replies that eviction has yet to catch up with.
+        if pressure.has_waiting_requests || accounts.is_full(Account::Replies) {
             heap::trim_spares_to(0, 0);
         }
         let largest_bytes = own.largest_unread_bytes + others.largest_unread_bytes;
@@ -280,6 +283,8 @@ impl Core {
         let has_many_requests = accounts.total(Account::Requests) >= accounts.bounds[Account::Requests] / 2;
         let crowded_bytes = (bound / 2).min(self.cache.memory_limit() / CROWDED_DIVISOR);
         let client_count = accounts.total(Account::Connections) / CONNECTION_BYTES as u64;
+        // The replies in flight have to fit into what is left of their account.
+        let left_bytes = bound.saturating_sub(accounts.total(Account::Replies)).max(bound / WINDOW_DIVISOR_MAX);
         Room {
             unread_bytes: size(bound.saturating_sub(others)),
             checked_bytes: if accounts.total(Account::Replies) >= crowded_bytes {
@@ -296,7 +301,7 @@ impl Core {
             receive_bytes: size(bound / (2 * client_count).max(1)).max(RECEIVE_BYTES_MIN),
             spare_bytes: size(self.cache.unread_bytes_max().saturating_sub(reply_bytes)),
             window: Window {
-                bytes: if is_scarce { SCARCE_WINDOW_BYTES } else { size(bound / 2) / self.mesh.core_count() },
+                bytes: if is_scarce { SCARCE_WINDOW_BYTES } else { size(left_bytes / 2) / self.mesh.core_count() },
                 // With two, one slow request does not hold up the next.
                 count_min: if accounts.total(Account::Replies) >= bound / 2 { 1 } else { 2 },
                 unknown_bytes: UNKNOWN_REPLY_BYTES[usize::from(self.cache.flights.has_sources())],
