@@ -50,6 +50,8 @@ struct Request {
     is_queued: bool,
     /// True if it gets no reply.
     is_silent: bool,
+    /// True if it may block, or is the first request with a reply behind a silent one that may.
+    may_block: bool,
 }
 
 impl Request {
@@ -109,6 +111,8 @@ pub struct Conversation {
     is_over: bool,
     /// True between sending MULTI and sending EXEC.
     is_queueing: bool,
+    /// True if the last requests were silent, and one of them may block.
+    is_behind_blocking: bool,
 }
 
 impl Conversation {
@@ -131,6 +135,7 @@ impl Conversation {
             id: None,
             is_over: false,
             is_queueing: false,
+            is_behind_blocking: false,
         }
     }
 }
@@ -194,12 +199,7 @@ impl ProtocolClient for Conversation {
     }
 
     fn may_wait(&self, sent_at: Nanos) -> bool {
-        let waits = |request: &Request| match request.expectation {
-            Expectation::Form(form) => form.codes.contains("UNBLOCKED"),
-            _ => false,
-        };
-
-        self.pending.iter().any(waits) || self.ledger.borrow().was_paused(sent_at)
+        self.pending.iter().any(|request| request.may_block) || self.ledger.borrow().was_paused(sent_at)
     }
 
     fn start_monitor(&mut self, out: &mut Vec<u8>, now: Nanos) {
@@ -367,6 +367,7 @@ impl Conversation {
     fn forget_replies(&mut self, before: usize) {
         let silent: Vec<Request> = self.pending.drain(before..).collect();
         for request in silent {
+            self.is_behind_blocking |= request.may_block;
             self.ledger.borrow_mut().count(&request.name, None);
             self.keep(Request { is_silent: true, ..request });
         }
@@ -411,12 +412,12 @@ impl Conversation {
                 self.send_text(out, now, &name.to_uppercase().replace('|', " "), Expectation::Fault);
             }
             _ => {
-                // A corrupted MIGRATE would look up and dial some other host.
-                let forms = Vec::from_iter(roster.shared.iter().filter(|form| form.name != "migrate"));
+                // A corrupted MIGRATE would dial some other host, and a corrupted blocking command could block forever.
+                let forms = roster.shared.iter().filter(|form| form.name != "migrate" && !form.may_block());
+                let forms = Vec::from_iter(forms);
                 let form = *self.draw.choose(&forms);
                 let mut words = self.draw.expand_unchecked(&form.template);
-                // Do not corrupt a blocking command, because it could then block forever.
-                if words.len() > 1 && !form.codes.contains("UNBLOCKED") {
+                if words.len() > 1 {
                     let at = 1 + self.draw.below(words.len() as u64 - 1) as usize;
                     words[at] = self.draw.choose(ODD).to_vec();
                 }
@@ -467,6 +468,8 @@ impl Conversation {
             sent: now,
             is_queued: self.is_queueing,
             is_silent: false,
+            may_block: std::mem::take(&mut self.is_behind_blocking)
+                || matches!(expectation, Expectation::Form(form) if form.may_block()),
         };
         self.pending.push_back(request);
     }
@@ -687,6 +690,21 @@ mod tests {
         assert_eq!(check_replies(&texts, "$1\r\na\r\n").map(|protocol_client| protocol_client.pending_count()), Ok(1));
         assert!(check_replies(&texts, "$1\r\nb\r\n$1\r\na\r\n").is_err());
         assert!(check_replies(&texts, "$1\r\na\r\n$1\r\nb\r\n+OK\r\n").is_err());
+    }
+
+    /// A server may drop a half-closed client that is blocked, however the soak came to send the blocking command.
+    #[test]
+    fn a_blocking_command_explains_a_wait_even_if_it_is_silent_or_was_drawn_for_corruption() {
+        let rows = [(1, "BLPOP l 0.01", "array nil", "UNBLOCKED"), (1, "LLEN l", "int", "")];
+        let (shared, arities) = (rows.iter().flat_map(Form::parse).collect(), BTreeMap::from([("llen".into(), 2)]));
+        let roster = Rc::new(Roster { shared, arities, ..Roster::default() });
+        for (serial, step) in (0..100).zip([Step::Shared, Step::Faulty, Step::Silence].into_iter().cycle()) {
+            let (mut client, mut out) = (Conversation::new(1, serial, Rc::clone(&roster), Rc::default()), Vec::new());
+            client.take_step(&mut out, 0, step);
+            client.send_text(&mut out, 0, "PING", Expectation::Any);
+            let sent = String::from_utf8_lossy(&out).to_uppercase();
+            assert_eq!(client.may_wait(0), sent.contains("BLPOP"), "{sent}");
+        }
     }
 
     #[test]

@@ -44,6 +44,11 @@ impl Form {
         forms.map(Form::leak).collect()
     }
 
+    /// True if the request may block.
+    pub fn may_block(&self) -> bool {
+        self.codes.contains("UNBLOCKED")
+    }
+
     /// The forms that the differential test has for the commands in `COMMON`. A row's commands share its weight.
     pub fn common() -> Vec<&'static Form> {
         let mut forms = Vec::new();
