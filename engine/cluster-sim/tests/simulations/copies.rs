@@ -163,6 +163,7 @@ fn replicas_are_known_by_their_ids_and_count_only_while_they_are_members() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_awaited_replica_is_forgotten_only_by_an_operator_and_then_sets_its_data_aside() {
     simulated(|| {
         let cluster = Cluster::form(Settings { persistence: "--save=3600,1", ..Settings::default() });

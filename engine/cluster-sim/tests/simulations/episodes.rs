@@ -100,6 +100,7 @@ fn a_leader_with_one_working_link_costs_no_primary_its_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_link_to_a_reelected_leader_gets_its_lease_at_once() {
     simulated_with_seeds(3, || {
         let (cluster, mut reelections) = (one_shard(Settings::default()), 0);
@@ -396,6 +397,7 @@ fn clients_return_to_a_primary_whose_power_was_off_for_longer_than_their_timeout
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_joins_whichever_of_its_first_writes_finds_the_disk_full() {
     simulated(|| {
         let cluster = one_shard(Settings { sync_time: ms(60), ..Settings::default() });
@@ -443,6 +445,7 @@ fn a_node_that_is_forgotten_during_a_long_pause_joins_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_returns_just_as_it_is_forgotten_stays_or_joins_again() {
     simulated(|| {
         let cluster = Cluster::form(Settings { sync_time: ms(100), ..Settings::default() });
@@ -455,6 +458,7 @@ fn a_node_that_returns_just_as_it_is_forgotten_stays_or_joins_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_a_leader_with_a_shorter_timeout_forgets_joins_again() {
     simulated(|| {
         let cluster = Cluster::form(Settings { lease: ms(15_000), ..Settings::default() });

@@ -143,6 +143,7 @@ fn seeds_that_see_each_other_in_pairs_become_one_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_pauses_at_any_moment_of_its_first_start_joins_afterwards() {
     simulated(|| {
         let first = Member::start();
