@@ -116,10 +116,16 @@ fn compare(directory: &Path, seed: u64) -> Result<&'static str, String> {
         if let Some(outcome) = outcome {
             return Ok(avoided.pop().unwrap_or(outcome));
         }
-        let own = own.as_ref().err().map_or(ACCEPTED, String::as_str);
-        let excuse =
-            DIFFERENCES.iter().find(|(oddity, verdicts)| verdicts.contains(&own) && case.oddities.contains(oddity));
-        avoided.push(excuse.ok_or_else(|| format!("Pinion {own}, OpenSSL {other:?}, with {:?}", case.oddities))?.0);
+        let mut given = vec![own.clone().err().unwrap_or_else(|| ACCEPTED.to_owned())];
+        if own.is_err() {
+            // Pinion reports the fault of one path, which may not be the path that OpenSSL has accepted.
+            let valid = paths(&case, &[&case.peer.leaf]).into_iter().filter(is_valid);
+            given.extend(valid.filter_map(|path| path.verify().err()));
+        }
+        let excuse = DIFFERENCES.iter().find(|(oddity, verdicts)| {
+            case.oddities.contains(oddity) && given.iter().any(|it| verdicts.contains(&it.as_str()))
+        });
+        avoided.push(excuse.ok_or_else(|| format!("Pinion {given:?}, OpenSSL {other:?}, with {:?}", case.oddities))?.0);
     }
 }
 
