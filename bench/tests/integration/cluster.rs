@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output, Stdio};
 
-use testkit::path_text;
+use testkit::{node_timeout, path_text};
 
 use crate::{BENCH, run_with_pinion};
 
@@ -14,7 +14,8 @@ fn cluster(arguments: &[&str]) -> Output {
 fn run(arguments: &[&str]) -> (String, serde_json::Value) {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("cluster.json");
-    let output = run_with_pinion(&[&["cluster", "--json", path_text(&json)], arguments].concat());
+    let flags = ["--", "--cluster-node-timeout", &node_timeout()];
+    let output = run_with_pinion(&[&["cluster", "--json", path_text(&json)], arguments, &flags].concat());
     let report = serde_json::from_str(&std::fs::read_to_string(&json).unwrap()).unwrap();
     (String::from_utf8(output.stdout).unwrap(), report)
 }

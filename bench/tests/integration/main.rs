@@ -29,7 +29,9 @@ const BENCH: &str = env!("CARGO_BIN_EXE_pinion-bench");
 /// Runs a subcommand with `--server` set to Pinion, and asserts that it succeeds.
 #[track_caller]
 fn run_with_pinion(arguments: &[&str]) -> Output {
-    let output = Command::new(BENCH).args(arguments).arg("--server").arg(testkit::pinion_program()).output().unwrap();
+    let (own, flags) = arguments.split_at(arguments.iter().position(|it| *it == "--").unwrap_or(arguments.len()));
+    let mut command = Command::new(BENCH);
+    let output = command.args(own).arg("--server").arg(testkit::pinion_program()).args(flags).output().unwrap();
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     // The cause of a failure is at the end, and logs of CI cut long output.
     let end = &stdout[stdout.floor_char_boundary(stdout.len().saturating_sub(4000))..];

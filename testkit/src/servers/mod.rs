@@ -21,7 +21,7 @@ pub use fault_proxy::{Fault, FaultProxy};
 pub use gate::Gate;
 pub use minio::Minio;
 pub use pgbouncer::PgBouncer;
-pub use pinion::{Server, StartFailure, pinion_program, two_cores};
+pub use pinion::{Server, StartFailure, node_timeout, pinion_program, two_cores};
 pub use postgres::{Postgres, Session};
 pub use redis_server::{RedisServer, program_from};
 

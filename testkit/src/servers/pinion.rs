@@ -2,6 +2,10 @@
 //!
 //! A server has four event loops, because two hide races, unless the test chooses its cores or its runtime.
 //! `PINION_TEST_THREADS` sets another number.
+//!
+//! A cluster node has a longer `cluster-node-timeout` than by default. Several clusters share the CPUs, and their
+//! unoptimized heartbeats can take so long on a slow host that none of them keeps a leader. `PINION_TEST_NODE_TIMEOUT`
+//! sets other milliseconds.
 
 use std::env;
 use std::io::{BufRead, BufReader, Read};
@@ -28,6 +32,11 @@ const SIGNALS: [(&str, Signal); 11] = [
     ("-USR2", Signal::USR2),
     ("-XFSZ", Signal::XFSZ),
 ];
+
+/// The `cluster-node-timeout` of the tests' nodes, in milliseconds.
+pub fn node_timeout() -> String {
+    env::var("PINION_TEST_NODE_TIMEOUT").unwrap_or_else(|_| "4000".to_owned())
+}
 
 /// A running server, killed on drop. If its test is failing, it then prints the unread part of its log.
 pub struct Server {
@@ -90,6 +99,10 @@ impl Server {
         defaults.push(["--dir", path_text(directory.path())]);
         // A core that polls for work would take the CPU from the other servers of the test run.
         defaults.push(["--spin-us", "0"]);
+        let node_timeout = node_timeout();
+        if flags.contains(&"--cluster-enabled") {
+            defaults.push(["--cluster-node-timeout", &node_timeout]);
+        }
         let threads = env::var("PINION_TEST_THREADS").unwrap_or_else(|_| "4".to_owned());
         if cfg!(feature = "glommio") && is_supported_by_glommio(flags) {
             defaults.push(["--runtime", "glommio"]);

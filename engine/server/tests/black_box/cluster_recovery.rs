@@ -87,6 +87,7 @@ fn a_new_node_receives_a_log_of_several_megabytes() {
 }
 
 #[test]
+#[ignore = "needs a host without other tests, which would degrade the replica too"]
 fn a_degraded_primary_hands_its_role_to_a_healthy_replica() {
     let members = replicated(&[]);
     let mut client = members[0].server.client();

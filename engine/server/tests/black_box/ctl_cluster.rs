@@ -16,9 +16,7 @@ fn cluster<const COUNT: usize>() -> [Member; COUNT] {
 }
 
 fn cluster_of<const COUNT: usize>(start: impl Fn(&[&str]) -> Member) -> [Member; COUNT] {
-    // On a busy host, a longer lease avoids failovers that the test has not caused.
-    let flags = [&QUIET[..], &["--cluster-node-timeout", "2500"]].concat();
-    let members = [(); COUNT].map(|()| start(&flags));
+    let members = [(); COUNT].map(|()| start(&QUIET));
     assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 8191"), "ok");
     assert_eq!(members[1].ask("CLUSTER ADDSLOTSRANGE 8192 16383"), "ok");
     (2..=COUNT).for_each(|count| join(&members[..count]));

@@ -41,10 +41,10 @@ const READS: [&str; 13] = [
     "LRANGE stored 0 -1",
 ];
 
-/// A cluster with one primary for each slot range, and a lease that suits a busy host.
+/// A cluster with one primary for each slot range.
 fn target<const COUNT: usize>(ranges: [&str; COUNT]) -> [Member; COUNT] {
     let members = ranges.map(|slots| {
-        let member = Member::start_with(&["--cluster-node-timeout", "2500"]);
+        let member = Member::start();
         assert_eq!(member.ask(&format!("CLUSTER ADDSLOTSRANGE {slots}")), "ok");
         member
     });

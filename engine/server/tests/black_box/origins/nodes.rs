@@ -75,7 +75,7 @@ fn a_deposed_primary_replaces_no_write_of_its_successor() {
 #[ignore = "needs MinIO"]
 fn acknowledged_writes_survive_the_death_of_their_primary() {
     let store = Store::bucket(ONLY_WRITER);
-    let mut members = [0; 3].map(|_| store.member(&["--cluster-node-timeout", "3000"]));
+    let mut members = [0; 3].map(|_| store.member(&[]));
     assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
     join(&members);
     replicate(&members);
