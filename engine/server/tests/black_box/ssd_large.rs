@@ -168,8 +168,11 @@ fn a_migration_carries_large_values() {
     join(&members);
     let [source, target] = members;
     fill(&source.server);
-    assert_eq!(source.ask(&format!("PINION MOVE-SLOTS {} 0 16383", target.id())), "ok");
-    target.wait_for_reply("EXISTS 0", |reply| reply == "int(1)");
+    // The thousands of empty slots would take most of the time.
+    let slot = |key| query::<u16>(&mut source.server.client(), &format!("CLUSTER KEYSLOT {key}"));
+    let ranges = String::from_iter((0..KEYS).map(slot).map(|slot| format!(" {slot} {slot}")));
+    assert_eq!(source.ask(&format!("PINION MOVE-SLOTS {}{ranges}", target.id())), "ok");
+    (0..KEYS).for_each(|key| target.wait_for_reply(&format!("EXISTS {key}"), |reply| reply == "int(1)"));
     assert_whole(&mut target.server.client());
 }
 

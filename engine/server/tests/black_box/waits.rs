@@ -32,8 +32,9 @@ fn wait_for_line(client: &mut Connection, id: &str, parts: &[&str]) {
 fn read_slowly(mut stream: &UnixStream, is_done: &AtomicBool) -> usize {
     let mut bytes = 0;
     while !is_done.load(Ordering::Relaxed) {
-        bytes += stream.read(&mut [0; 2000]).unwrap();
-        thread::park_timeout(Duration::from_millis(20));
+        // With shorter pauses, the scheduling delays of a busy host would lower the rate to a fraction.
+        bytes += stream.read(&mut [0; 20_000]).unwrap();
+        thread::park_timeout(Duration::from_millis(200));
     }
     bytes
 }
@@ -143,17 +144,17 @@ fn writes_do_not_wait_for_a_slow_reader_of_their_notifications() {
 fn slow_downloads_of_deleted_values_finish_and_delay_no_write() {
     const BYTES: usize = 6 << 20;
     let ((server, mut client), is_done) = (start_small(), &AtomicBool::new(false));
-    let readers = [0, 1, 2, 3].map(|number| {
-        send(&mut client, 1, |_| encode(&["SET", &format!("report:{number}"), &"v".repeat(BYTES)]));
-        let (mut reader, _) = connect(&server);
-        exchange(&mut reader, format!("GET report:{number}\r\n").as_bytes(), format!("${BYTES}\r\n").as_bytes());
-        reader
-    });
     thread::scope(|scope| {
         let _stop = StopOnDrop(is_done);
-        for reader in &readers {
+        for number in 0..4 {
+            send(&mut client, 1, |_| encode(&["SET", &format!("report:{number}"), &"v".repeat(BYTES)]));
+            let (mut reader, _) = connect(&server);
+            exchange(&mut reader, format!("GET report:{number}\r\n").as_bytes(), format!("${BYTES}\r\n").as_bytes());
+            // A second access keeps the next values from evicting this one.
+            assert_eq!(run(&mut client, &format!("TOUCH report:{number}")), "int(1)");
+            // Each reads from the start: one that waited for the others would count as stalled.
             scope.spawn(move || {
-                let rest = BYTES - read_slowly(reader, is_done);
+                let rest = BYTES - read_slowly(&reader, is_done);
                 assert_eq!(std::io::copy(&mut reader.take(rest as u64), &mut std::io::sink()).unwrap(), rest as u64);
             });
         }
